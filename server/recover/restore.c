@@ -13,12 +13,12 @@
 #include "server/node/cluster_file.h"
 #include "server/node/datadir.h"
 #include "server/node/exit_codes.h"
-#include "server/node/membership.h"
 #include "server/node/node.h"
 #include "server/node/temporary.h"
 #include "server/raft/log/offline.h"
 #include "server/recover/arguments.h"
 #include "server/recover/restore_authorities.h"
+#include "server/recover/restore_nodes.h"
 #include "server/recover/restore_source.h"
 #include "server/recover/restore_topology.h"
 #include "server/recover/restore_warnings.h"
@@ -102,12 +102,10 @@ struct restore {
     bool done[KL_GROUPS_MAX];
     struct kl_restore_warnings warnings;
     struct kl_restored_topology stored;
-    struct kl_topology topology;   /* From the backup or, if that has none, the configuration. */
-    bool has_record[KL_NODES_MAX]; /* The configured node at this position is a restored member. */
-    bool in_backup[KL_NODES_MAX];  /* The backup has a record of it, perhaps as removed. */
+    struct kl_topology topology; /* From the backup or, if that has none, the configuration. */
+    struct kl_restored_nodes nodes;
     struct claim *claims;
     size_t claims_n, claims_max;
-    char address[KL_MEMBER_ADDRESS_LEN]; /* This node's Raft address in the restored groups. */
     char err[ERR_LEN];
 };
 
@@ -121,7 +119,6 @@ struct target {
     uint64_t records, vaults;
     Kluis__Store__AppliedRecord *applied;
     uint32_t level;
-    bool self; /* The metadata group has a record of this node. */
 };
 
 static int fail(enum kl_exit code, const char *what)
@@ -270,129 +267,11 @@ static enum kl_status keep_claim(struct target *t, struct kl_bytes value)
 
 /* ---- the metadata group ---- */
 
-static const struct kl_config_node *node_of(const struct kl_config *c, uint64_t id)
+static void put_node(void *target, const Kluis__Store__NodeRecord *record)
 {
-    for (size_t i = 0; i < c->nodes_n; i++) {
-        if (c->nodes[i].id == id) {
-            return &c->nodes[i];
-        }
-    }
-    return NULL;
-}
+    const struct kl_key key = kl_key_node(record->node_id);
 
-/* Returns a node's new generation, which is at least the current Unix time. A data directory with a
- * higher generation than the recorded one is accepted (kl_may_act_as_node()). The time exceeds any
- * generation that replacing nodes after the backup, or an earlier restore, can have produced. */
-static uint64_t generation_of(const struct restore *r, const Kluis__Store__NodeRecord *n)
-{
-    return n->generation + 1 > r->now_s ? n->generation + 1 : r->now_s;
-}
-
-/* Writes a node record with the addresses from the configuration. This node's record names its new
- * data directory. Other nodes get KL_VACANT_UUID, so that they are rejected if they start
- * with their old data. */
-static enum kl_status put_node(struct target *t, Kluis__Store__NodeRecord *n)
-{
-    struct restore *r = t->r;
-    const bool self = n->node_id == kl_config_self(r->config)->id;
-    const struct kl_config_node *now = node_of(r->config, n->node_id);
-    const struct kl_key key = kl_key_node(n->node_id);
-    Kluis__Store__NodeRecord record = *n; /* A shallow copy that is only used for packing. */
-    uint8_t uuid[KL_ID_LEN];
-
-    if (n->removed && (self || (r->replace_nodes && now != NULL))) {
-        (void)snprintf(r->err, sizeof r->err,
-                       "node %llu was removed from the cluster, and its id cannot be reused; give "
-                       "this node another id",
-                       (unsigned long long)n->node_id);
-        return KL_NOT_ALLOWED;
-    }
-    if (self) {
-        memcpy(uuid, r->data.uuid, sizeof uuid);
-        record.drained = record.standby = false;
-    } else {
-        memcpy(uuid, KL_VACANT_UUID, sizeof uuid);
-    }
-    if (!n->removed) {
-        record.generation = generation_of(r, n);
-        record.data_uuid = (ProtobufCBinaryData){sizeof uuid, uuid};
-    }
-    record.removed = n->removed || (r->replace_nodes && now == NULL);
-    record.drained = record.drained && !r->replace_nodes;
-    if (now != NULL) {
-        r->has_record[now - r->config->nodes] = !n->removed;
-        record.name = (char *)(uintptr_t)now->name;
-        record.region = (char *)(uintptr_t)now->region;
-        record.client_address = (char *)(uintptr_t)now->client_address;
-        record.peer_address = (char *)(uintptr_t)now->peer_address;
-        record.witness = now->witness;
-    }
-    if (self) {
-        t->self = true;
-        kl_member_address(record.node_id, record.generation, r->address);
-    }
-    put(t, kl_key_bytes(&key), &record.base);
-    return KL_OK;
-}
-
-static enum kl_status put_old_node(struct target *t, Kluis__Store__NodeRecord *n)
-{
-    const struct kl_config_node *now = node_of(t->r->config, n->node_id);
-
-    if (now != NULL) {
-        t->r->in_backup[now - t->r->config->nodes] = true;
-    }
-    return put_node(t, n);
-}
-
-static enum kl_status put_own_node(struct target *t)
-{
-    Kluis__Store__NodeRecord n = KLUIS__STORE__NODE_RECORD__INIT;
-
-    n.node_id = kl_config_self(t->r->config)->id;
-    n.level = KL_LEVEL_NEWEST;
-    return put_node(t, &n);
-}
-
-/* Reserves a place for each configured node that the backup does not know. */
-static enum kl_status put_new_nodes(struct target *t)
-{
-    enum kl_status st = KL_OK;
-
-    for (size_t i = 0; st == KL_OK && i < t->r->config->nodes_n; i++) {
-        Kluis__Store__NodeRecord n = KLUIS__STORE__NODE_RECORD__INIT;
-
-        n.node_id = t->r->config->nodes[i].id;
-        st = t->r->has_record[i] ? KL_OK : put_node(t, &n);
-    }
-    return st;
-}
-
-/* A configuration that lists a node of the backup may also list nodes that were added after it.
- * Writes a vacant record for each, so that its old data directory is rejected. The record has no
- * name or region until the node joins, because the operator may still correct the files. */
-static void put_later_nodes(struct target *t)
-{
-    const struct restore *r = t->r;
-    const struct kl_config *c = r->config;
-    uint8_t uuid[KL_ID_LEN];
-    bool lists_old_node = false;
-
-    memcpy(uuid, KL_VACANT_UUID, sizeof uuid);
-    for (size_t i = 0; i < c->nodes_n; i++) {
-        lists_old_node = lists_old_node || r->in_backup[i];
-    }
-    for (size_t i = 0; lists_old_node && i < c->nodes_n; i++) {
-        const struct kl_key key = kl_key_node(c->nodes[i].id);
-        Kluis__Store__NodeRecord n = KLUIS__STORE__NODE_RECORD__INIT;
-
-        if (!r->in_backup[i] && !r->has_record[i]) {
-            n.node_id = c->nodes[i].id;
-            n.generation = generation_of(r, &n);
-            n.data_uuid = (ProtobufCBinaryData){sizeof uuid, uuid};
-            put(t, kl_key_bytes(&key), &n.base);
-        }
-    }
+    put(target, kl_key_bytes(&key), &record->base);
 }
 
 /* Rebuilds the vault name claims from the vaults that were restored. The backed-up claims may not
@@ -506,7 +385,9 @@ static enum kl_status put_record(struct target *t, struct kl_bytes key, struct k
         break;
     case 'n':
         node = kluis__store__node_record__unpack(&kl_pb_allocator, value.len, value.ptr);
-        st = node == NULL ? KL_CORRUPT : put_old_node(t, node);
+        st = node == NULL
+                 ? KL_CORRUPT
+                 : kl_restored_take_node(&t->r->nodes, t, node, t->r->err, sizeof t->r->err);
         kl_pb_wipe_free((ProtobufCMessage *)node, &kl_pb_allocator);
         return st;
     case 'v':
@@ -558,7 +439,8 @@ static enum kl_status check_topology(struct restore *r)
         kl_topology_from_record(r->stored.record, &r->topology) != KL_OK) {
         return say(r, KL_CORRUPT, r->source.from);
     }
-    return kl_restored_check_nodes(&r->stored, r->config, r->has_record, r->err, sizeof r->err);
+    return kl_restored_check_nodes(&r->stored, r->config, r->nodes.has_record, r->err,
+                                   sizeof r->err);
 }
 
 /* Writes DATA_DIR/cluster, so that the first start does not compare the groups with the regions of
@@ -596,10 +478,8 @@ static enum kl_status write_group(struct target *t)
     st = st == KL_OK ? put_clock(t, kl_bytes_of(NULL, 0)) : st;
     st = st == KL_OK ? read_records(t) : st;
     if (st == KL_OK && t->group == 0) {
-        st = t->self ? KL_OK : put_own_node(t);
-        st = st == KL_OK && r->replace_nodes ? put_new_nodes(t) : st;
-        st = st == KL_OK ? check_topology(r) : st;
-        put_later_nodes(t);
+        kl_restored_add_nodes(&r->nodes, t);
+        st = check_topology(r);
         put_claims(t);
     }
     if (st == KL_OK) {
@@ -705,7 +585,7 @@ static enum kl_status begin_logs(struct restore *r)
         (void)snprintf(dir, sizeof dir, "%s/g%u", r->dir, (unsigned)r->groups[i]);
         (void)snprintf(log, sizeof log, "%s/log", dir);
         st = mkdir(log, 0700) == 0
-                 ? kl_offline_take_over(dir, kl_config_self(r->config)->id, TERM, r->address,
+                 ? kl_offline_take_over(dir, kl_config_self(r->config)->id, TERM, r->nodes.address,
                                         kl_bytes_of(NULL, 0), r->err, sizeof r->err)
                  : say(r, KL_IO, log);
         if (st == KL_OK && !kl_topology_wants(&r->topology, r->groups[i],
@@ -734,6 +614,11 @@ static enum kl_status run(struct restore *r)
         kl_restore_source_open(&r->source, r->config, &r->file, r->err, sizeof r->err);
 
     r->now_s = kl_real_clock.wall_ms(kl_real_clock.ctx) / 1000;
+    r->nodes = (struct kl_restored_nodes){.config = r->config,
+                                          .replace = r->replace_nodes,
+                                          .now_s = r->now_s,
+                                          .uuid = r->data.uuid,
+                                          .put = put_node};
     st = st == KL_OK ? expect_groups(r) : st;
     r->dir = r->config->data_dir;
     r->made = access(r->dir, F_OK) != 0;
