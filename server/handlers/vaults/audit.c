@@ -252,14 +252,16 @@ static void add_node(struct node_list *l, uint64_t id, const char *name, const c
     }
 }
 
-/* A node that never registered a data directory has served no call. */
+/* A node that never registered a data directory has served no call. A restore can reserve the id of
+ * such a node, in a record that has a generation but no name. */
 static bool add_removed(void *arg, const Kluis__Store__NodeRecord *record)
 {
     struct node_list *l = arg;
     struct kl_audit *audit = l->node->audit;
     Kluis__V1__AuditGap gap;
 
-    if (record->removed && (record->registered_ms != 0 || record->generation != 0) &&
+    if (record->removed &&
+        (record->registered_ms != 0 || (record->generation != 0 && record->name[0] != '\0')) &&
         (!record->witness || l->query->vault[0] == '\0') &&
         kl_audit_gap(l->query, KL_GAP_REMOVED, 0,
                      audit == NULL ? 0 : kl_audit_note_removed(audit, record->node_id), &gap)) {
