@@ -209,6 +209,9 @@ with Recovering(*sys.argv[1:]) as cluster:
     cluster.create()
     cluster.kluisd("--make-seal", "other")
     cluster.kluis("vault create --name team")
+    for node in NODES:  # A new cluster registers the data directories only after it has begun to serve.
+        until(f"the registration of node {node}",
+              lambda: any(f"directory registered node={node}" in Path(f"n{n}.log").read_text() for n in NODES))
     for node in NODES:  # A node that has led has applied everything.
         cluster.lead(node)
     for node in NODES:
