@@ -134,8 +134,8 @@ class Joining(Case):
         c.restart(1, "typo", "west")
         for n in 2, 3, 4:
             self.join(n)
-        c.kluis("cluster replace-node --node-id 4")
         self.healthy()
+        c.kluis("cluster replace-node --node-id 4")
 
     def test_only_an_empty_directory_is_admitted_and_only_once(self):
         self.c.create()
