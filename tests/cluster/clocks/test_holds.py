@@ -49,7 +49,7 @@ class Deletions(ShiftedCluster):
         for n in NODES:
             self.start(n)
 
-    def restore(self, file, idle_s, leader):
+    def restore(self, file, idle_s, leader=1):
         """Loses all nodes. The empty nodes form a majority of the clocks before the restored one starts."""
         for n in NODES:
             self.kill(n)
