@@ -1,8 +1,9 @@
 /*
  * TLS contexts and certificate checks. Connections use TLS 1.3 without session tickets: they are
  * long-lived, so resumption would only keep secrets in memory for longer. HTTPS also accepts TLS
- * 1.2 with forward secrecy and AEAD ciphers. A node proves its id with a certificate that the
- * cluster's CA has signed and that has the URI SAN "kluis:node:CLUSTER:ID".
+ * 1.2 with forward secrecy and AEAD ciphers. A new context has the versions and ciphers of the
+ * machine's openssl.cnf, and this file only removes some of them. A node proves its id with a
+ * certificate that the cluster's CA has signed and that has the URI SAN "kluis:node:CLUSTER:ID".
  */
 #include "common/net/conn.h"
 
@@ -25,9 +26,9 @@ struct kl_tls {
     atomic_uint version; /* Increases, under `lock`, whenever `ctx` is replaced. */
 };
 
-/* AES-128 comes first because it is the fastest with AES-NI. All three suites are secure. */
-static const char ciphers[] =
-    "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256";
+/* The ciphers that kluis accepts, by preference. All are secure; AES-128 is the fastest. */
+static const int ciphers[] = {NID_aes_128_gcm, NID_aes_256_gcm, NID_chacha20_poly1305};
+enum { SUITE_LIST_MAX = 512 };
 
 static const char *last_error(void)
 {
@@ -64,12 +65,62 @@ static enum kl_status readable(const char *what, const char *file, char *err, si
     return KL_OK;
 }
 
+/* Lists the context's suites that have this key exchange and one of the accepted ciphers. The suites
+ * of TLS 1.3 have the key exchange NID_kx_any. Returns false if there is none. */
+static bool list_suites(const SSL_CTX *ctx, int exchange, char out[SUITE_LIST_MAX])
+{
+    const STACK_OF(SSL_CIPHER) *allowed = SSL_CTX_get_ciphers(ctx);
+    size_t at = 0;
+
+    out[0] = '\0';
+    for (size_t c = 0; c < sizeof ciphers / sizeof ciphers[0]; c++) {
+        for (int i = 0; i < sk_SSL_CIPHER_num(allowed); i++) {
+            const SSL_CIPHER *suite = sk_SSL_CIPHER_value(allowed, i);
+            const char *name = SSL_CIPHER_get_name(suite);
+
+            if (SSL_CIPHER_get_kx_nid(suite) == exchange &&
+                SSL_CIPHER_get_cipher_nid(suite) == ciphers[c] &&
+                at + strlen(name) + 2 <= SUITE_LIST_MAX) {
+                at += (size_t)snprintf(out + at, SUITE_LIST_MAX - at, "%s%s", at == 0 ? "" : ":",
+                                       name);
+            }
+        }
+    }
+    return at != 0;
+}
+
+/* Removes the versions and suites that kluis does not accept from those of the machine's policy.
+ * Returns NULL, or the reason for a failure. */
+static const char *narrow_policy(SSL_CTX *ctx, bool with_tls_1_2)
+{
+    const long highest = SSL_CTX_get_max_proto_version(ctx);
+    char suites_1_3[SUITE_LIST_MAX];
+    char suites_1_2[SUITE_LIST_MAX];
+
+    if ((highest != 0 && highest < TLS1_3_VERSION) ||
+        (SSL_CTX_get_options(ctx) & SSL_OP_NO_TLSv1_3) != 0) {
+        return "this machine's openssl.cnf forbids TLS 1.3, which kluis needs; allow it in "
+               "MaxProtocol and Protocol";
+    }
+    if (!list_suites(ctx, NID_kx_any, suites_1_3)) {
+        return "this machine's openssl.cnf allows no TLS 1.3 suite with AES-GCM or ChaCha20; add "
+               "one to Ciphersuites";
+    }
+    with_tls_1_2 = with_tls_1_2 && SSL_CTX_get_min_proto_version(ctx) <= TLS1_2_VERSION &&
+                   list_suites(ctx, NID_kx_ecdhe, suites_1_2);
+    return SSL_CTX_set_min_proto_version(ctx, with_tls_1_2 ? TLS1_2_VERSION : TLS1_3_VERSION) ==
+                       1 &&
+                   SSL_CTX_set_ciphersuites(ctx, suites_1_3) == 1 &&
+                   (!with_tls_1_2 || SSL_CTX_set_cipher_list(ctx, suites_1_2) == 1)
+               ? NULL
+               : last_error();
+}
+
 static SSL_CTX *context(void)
 {
     SSL_CTX *ctx = SSL_CTX_new(TLS_method());
 
-    if (ctx == NULL || SSL_CTX_set_min_proto_version(ctx, TLS1_3_VERSION) != 1 ||
-        SSL_CTX_set_ciphersuites(ctx, ciphers) != 1 || SSL_CTX_set_num_tickets(ctx, 0) != 1) {
+    if (ctx == NULL || SSL_CTX_set_num_tickets(ctx, 0) != 1) {
         SSL_CTX_free(ctx);
         return NULL;
     }
@@ -283,26 +334,21 @@ static int choose_protocol(SSL *ssl, const unsigned char **out, unsigned char *o
     return SSL_TLSEXT_ERR_OK;
 }
 
-static bool open_to_the_web(SSL_CTX *ctx)
-{
-    static const char old[] = "ECDHE+AESGCM:ECDHE+CHACHA20";
-
-    SSL_CTX_set_alpn_select_cb(ctx, choose_protocol, NULL);
-    (void)SSL_CTX_set_options(ctx, SSL_OP_NO_RENEGOTIATION | SSL_OP_CIPHER_SERVER_PREFERENCE);
-    return SSL_CTX_set_min_proto_version(ctx, TLS1_2_VERSION) == 1 &&
-           SSL_CTX_set_cipher_list(ctx, old) == 1;
-}
-
 static enum kl_status load(enum kl_tls_role role, const struct kl_tls_files *files, SSL_CTX **out,
                            char *err, size_t err_len)
 {
     SSL_CTX *ctx = context();
+    const char *why = ctx == NULL ? last_error() : narrow_policy(ctx, role == KL_TLS_WEB);
     enum kl_status st = KL_OK;
 
-    if (ctx == NULL || (role == KL_TLS_WEB && !open_to_the_web(ctx))) {
-        (void)snprintf(err, err_len, "cannot create a TLS context: %s", last_error());
+    if (why != NULL) {
+        (void)snprintf(err, err_len, "cannot create a TLS context: %s", why);
         st = KL_CRYPTO;
         goto out;
+    }
+    if (role == KL_TLS_WEB) {
+        SSL_CTX_set_alpn_select_cb(ctx, choose_protocol, NULL);
+        (void)SSL_CTX_set_options(ctx, SSL_OP_NO_RENEGOTIATION | SSL_OP_CIPHER_SERVER_PREFERENCE);
     }
     if (role != KL_TLS_SERVER && role != KL_TLS_WEB) {
         st = load_ca(ctx, files, err, err_len);

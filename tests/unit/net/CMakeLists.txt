@@ -1,7 +1,8 @@
 kluis_library(kl_net_fixture net_fixture.c)
 target_link_libraries(kl_net_fixture PUBLIC kl_test kl_net kl_crypto)
 
-kluis_unit(test_net test_assembler.c test_conn.c test_guard.c test_hostile.c test_proxy.c test_tls.c LINK kl_net_fixture)
+kluis_unit(test_net test_assembler.c test_conn.c test_guard.c test_hostile.c test_proxy.c test_tls.c
+           test_tls_policy.c LINK kl_net_fixture)
 # Ends connections while they are being made.
 kluis_unit(test_publish test_publish.c LINK kl_net_fixture)
 target_link_options(test_publish PRIVATE -Wl,--wrap=kl_net_add)
