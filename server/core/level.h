@@ -43,6 +43,7 @@
  *          backup revocation; revocations that a restored CA inherits; settings in cluster backups;
  *          events for disabling and enabling a version;
  *          the removed credentials and token revocations of principals
+ *      19  password hashes with PBKDF2 (server/auth/credentials.c)
  *
  * A level 1 release refuses an unknown command and continues, so its log must never contain one.
  * From level 2 on, an unknown command stops the node. The entry that raises a log to level 2 also
@@ -89,7 +90,8 @@ enum kl_level {
     KL_LEVEL_16 = 16,
     KL_LEVEL_17 = 17,
     KL_LEVEL_18 = 18,
-    KL_LEVEL_NEWEST = KL_LEVEL_18, /* the newest level that this release supports */
+    KL_LEVEL_19 = 19,
+    KL_LEVEL_NEWEST = KL_LEVEL_19, /* the newest level that this release supports */
 };
 #define KL_LEVEL_UNKNOWN UINT32_MAX
 

@@ -2,7 +2,7 @@
  * Tests a rolling upgrade from an earlier release while clients write and read. No acknowledged
  * write may be lost or applied twice, no read may be stale, and all nodes must hold the same data
  * during and after the upgrade. Halfway through, one node is downgraded again. KLUIS_PREVIOUS,
- * KLUIS_PREVIOUS_2 to _5, _10 to _15 and _17 name builds of releases of those feature levels;
+ * KLUIS_PREVIOUS_2 to _5, _10 to _15, _17 and _18 name builds of releases of those feature levels;
  * without them the tests are skipped.
  */
 #include "server/core/level.h"
@@ -323,6 +323,11 @@ TEST(upgrade_between, of_level_12)
 TEST(upgrade_between, of_level_13)
 {
     node_by_node("KLUIS_PREVIOUS_13", 13);
+}
+
+TEST(upgrade_between, of_level_18)
+{
+    node_by_node("KLUIS_PREVIOUS_18", 18);
 }
 
 TEST(upgrade, of_level_14)
