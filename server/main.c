@@ -4,6 +4,7 @@
  */
 #include "common/alloc.h"
 #include "common/commit.h"
+#include "common/fips.h"
 #include "common/names.h"
 #include "server/auth/operator.h"
 #include "server/crypto/files.h"
@@ -643,6 +644,9 @@ static int run_node(const struct arguments *a, const char *path, struct kl_confi
         kl_log(KL_LOG_WARN, "main",
                "could not fully protect private keys in this process's memory why=\"%s\"",
                kl_private_weakness(true));
+    }
+    if (kl_fips_only()) {
+        kl_log(KL_LOG_INFO, "main", "OpenSSL offers only the algorithms of its FIPS provider");
     }
     st = kl_join_complete(config, &code, err, sizeof err);
     if (st == KL_OK) {

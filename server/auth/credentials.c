@@ -1,8 +1,9 @@
-/* Generates and digests client secrets, and hashes passwords with scrypt. */
+/* Generates and digests client secrets, and hashes passwords with scrypt or PBKDF2. */
 #include "server/auth/credentials.h"
 
 #include "common/alloc.h"
 #include "common/base64.h"
+#include "common/fips.h"
 
 #include <openssl/crypto.h>
 #include <openssl/err.h>
@@ -36,42 +37,64 @@ bool kl_secret_digest_eq(struct kl_bytes kept, const uint8_t digest[KL_SECRET_DI
 
 /*
  * The layout of a stored password verifier:
- *   1 byte    format
- *   1         scrypt's cost N, as a power of 2
- *   1         scrypt's block size r
- *   1         scrypt's parallelism p
+ *   1 byte    format: 1 for scrypt, or 2 for PBKDF2-HMAC-SHA256 (from feature level 19)
+ *   3         scrypt's cost N as a power of 2, its block size r and its parallelism p; or
+ *             PBKDF2's iterations, big-endian
  *   0 to 64   salt; new verifiers have 16 bytes
  *   32        derived key
  */
-enum { FORMAT = 1, COSTS_LEN = 4, SALT_LEN = 16, SALT_MAX = 64, KEY_LEN = 32, COST_MAX = 30 };
+enum { SCRYPT = 1, PBKDF2 = 2 };
+enum { COSTS_LEN = 4, SALT_LEN = 16, SALT_MAX = 64, KEY_LEN = 32, COST_MAX = 30 };
 enum { VERIFIER_LEN = COSTS_LEN + SALT_LEN + KEY_LEN };
 /* The limit on 128 * N * r * p bytes. Including p makes it bound the time too. */
 #define MEMORY_MAX (256ull << 20)
+enum { ITERATIONS_MAX = 3000000, FIPS_PASSWORD_MIN = 8 };
 
-/* The costs for new passwords: 32 MiB with p = 3, as OWASP recommends for that amount of memory. */
-static const uint8_t costs_now[COSTS_LEN] = {FORMAT, 15, 8, 3};
+/* Returns the format and the costs for new passwords, as OWASP recommends them: 32 MiB with p = 3,
+ * or 600,000 iterations. */
+static const uint8_t *costs_now(void)
+{
+    static const uint8_t scrypt[COSTS_LEN] = {SCRYPT, 15, 8, 3};
+    static const uint8_t pbkdf2[COSTS_LEN] = {PBKDF2, 0x09, 0x27, 0xc0};
 
-/* Returns true if the verifier is well-formed and its scrypt costs are within the limits for a
- * login. */
+    return kl_fips_only() ? pbkdf2 : scrypt;
+}
+
+static int iterations_of(const uint8_t *verifier)
+{
+    return verifier[1] << 16 | verifier[2] << 8 | verifier[3];
+}
+
+/* Returns true if the verifier is well-formed and its costs are within the limits for a login. */
 static bool is_verifier(struct kl_bytes v)
 {
-    return v.len >= COSTS_LEN + KEY_LEN && v.len <= COSTS_LEN + SALT_MAX + KEY_LEN &&
-           v.ptr[0] == FORMAT && v.ptr[1] != 0 && v.ptr[1] <= COST_MAX && v.ptr[2] != 0 &&
+    if (v.len < COSTS_LEN + KEY_LEN || v.len > COSTS_LEN + SALT_MAX + KEY_LEN) {
+        return false;
+    }
+    if (v.ptr[0] == PBKDF2) {
+        return iterations_of(v.ptr) != 0 && iterations_of(v.ptr) <= ITERATIONS_MAX;
+    }
+    return v.ptr[0] == SCRYPT && v.ptr[1] != 0 && v.ptr[1] <= COST_MAX && v.ptr[2] != 0 &&
            v.ptr[3] != 0 && (128ull << v.ptr[1]) * v.ptr[2] * v.ptr[3] <= MEMORY_MAX;
 }
 
-/* Derives the scrypt key of a password, with the costs and the salt of a verifier. */
+/* Derives the key of a password, with the costs and the salt of a verifier. */
 static enum kl_status derive(struct kl_bytes verifier, struct kl_bytes password,
                              uint8_t key[KEY_LEN])
 {
     const uint8_t *v = verifier.ptr;
     /* OpenSSL needs slightly more memory than N * r * 128 bytes. */
     const uint64_t room = MEMORY_MAX + (1ull << 20);
+    const size_t salt_len = verifier.len - COSTS_LEN - KEY_LEN;
+    const int done =
+        v[0] == PBKDF2
+            ? PKCS5_PBKDF2_HMAC((const char *)password.ptr, (int)password.len, v + COSTS_LEN,
+                                (int)salt_len, iterations_of(v), EVP_sha256(), KEY_LEN, key)
+            : EVP_PBE_scrypt((const char *)password.ptr, password.len, v + COSTS_LEN, salt_len,
+                             1ull << v[1], v[2], v[3], room, key, KEY_LEN);
     enum kl_status st = KL_OK;
 
-    if (EVP_PBE_scrypt((const char *)password.ptr, password.len, v + COSTS_LEN,
-                       verifier.len - COSTS_LEN - KEY_LEN, 1ull << v[1], v[2], v[3], room, key,
-                       KEY_LEN) != 1) {
+    if (done != 1) {
         st = ERR_GET_REASON(ERR_peek_last_error()) == ERR_R_MALLOC_FAILURE ? KL_NO_MEMORY
                                                                            : KL_CRYPTO;
     }
@@ -85,7 +108,7 @@ enum kl_status kl_password_hash(const uint8_t salt[16], struct kl_bytes password
     uint8_t made[VERIFIER_LEN] = {0};
     enum kl_status st;
 
-    memcpy(made, costs_now, COSTS_LEN);
+    memcpy(made, costs_now(), COSTS_LEN);
     memcpy(made + COSTS_LEN, salt, SALT_LEN);
     st = derive(kl_bytes_of(made, sizeof made), password, made + COSTS_LEN + SALT_LEN);
     st = st == KL_OK ? kl_buf_put(verifier, made, sizeof made) : st;
@@ -95,15 +118,19 @@ enum kl_status kl_password_hash(const uint8_t salt[16], struct kl_bytes password
 
 enum kl_status kl_password_check(struct kl_bytes verifier, struct kl_bytes password, bool *right)
 {
-    const bool known = verifier.len != 0;
+    const bool fips = kl_fips_only();
+    const bool known = verifier.len != 0 && !(fips && verifier.ptr[0] == SCRYPT);
     uint8_t nobody[VERIFIER_LEN] = {0};
     uint8_t key[KEY_LEN] = {0};
     bool same;
     enum kl_status st;
 
     *right = false;
+    if (fips && password.len < FIPS_PASSWORD_MIN) {
+        return KL_OK; /* Some FIPS providers refuse to hash it, and no user has one so short. */
+    }
     if (!known) {
-        memcpy(nobody, costs_now, COSTS_LEN);
+        memcpy(nobody, costs_now(), COSTS_LEN);
         verifier = kl_bytes_of(nobody, sizeof nobody);
     }
     if (!is_verifier(verifier)) {

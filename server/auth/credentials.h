@@ -32,14 +32,22 @@ bool kl_secret_digest_eq(struct kl_bytes kept, const uint8_t digest[KL_SECRET_DI
 
 /* ---- passwords ---- */
 
+/* The end of the message for a refused password if kl_fips_only(). Every refusal has it, so that it
+ * does not reveal whether a user exists. */
+#define KL_PASSWORD_RESET_HINT                                                                     \
+    ", or it has a scrypt hash, which the node's FIPS policy forbids; then an administrator must " \
+    "reset the password"
+
 /* Hashes a password with scrypt (RFC 7914), which takes 60 to 150 ms and 32 MiB, and appends the
- * verifier to be stored. The verifier records its costs, so they can be raised later. Fails with
- * KL_NO_MEMORY or KL_CRYPTO. */
+ * verifier to be stored. If kl_fips_only(), it uses PBKDF2 instead, which needs feature level 19.
+ * The verifier records its costs, so they can be raised later. Fails with KL_NO_MEMORY or
+ * KL_CRYPTO. */
 KL_MUST_USE enum kl_status kl_password_hash(const uint8_t salt[16], struct kl_bytes password,
                                             struct kl_buf *verifier);
 /* Sets *right if the password matches the verifier. An empty verifier never matches but takes the
- * same time, so the timing does not reveal whether a user exists. Returns KL_CORRUPT if the
- * verifier is malformed or its costs exceed 256 MiB. */
+ * same time, so the timing does not reveal whether a user exists. If kl_fips_only(), a scrypt
+ * verifier counts as an empty one. Returns KL_CORRUPT if the verifier is malformed or its costs
+ * exceed 256 MiB or 3,000,000 iterations. */
 KL_MUST_USE enum kl_status kl_password_check(struct kl_bytes verifier, struct kl_bytes password,
                                              bool *right);
 

@@ -2,6 +2,7 @@
 #include "server/identity/login.h"
 
 #include "common/alloc.h"
+#include "common/fips.h"
 #include "common/names.h"
 #include "common/pkce.h"
 #include "server/auth/credentials.h"
@@ -125,7 +126,12 @@ static enum kl_status check_password(const struct kl_login *l, const struct kl_p
         out->ends_ms = l->now_ms + KL_REFRESH_LIFE_MS;
     }
     st = st == KL_OK ? kl_password_check(verifier, kl_bytes_str(proof->password), &right) : st;
-    return st == KL_OK && !right ? refuse(why, why_len, "the name or the password is wrong") : st;
+    if (st != KL_OK || right) {
+        return st;
+    }
+    return refuse(why, why_len,
+                  kl_fips_only() ? "the name or the password is wrong" KL_PASSWORD_RESET_HINT
+                                 : "the name or the password is wrong");
 }
 
 /* ---- signed assertions (RFC 7523) ---- */

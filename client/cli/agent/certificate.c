@@ -6,6 +6,7 @@
 
 #include "client/cli/agent/agent.h"
 #include "client/cli/util/util.h"
+#include "common/fips.h"
 #include "common/os/datetime.h"
 
 #include <openssl/err.h>
@@ -14,7 +15,7 @@
 #include <openssl/x509v3.h>
 #include <string.h>
 
-enum { INSTALLED_MAX = 1 << 18, PFX_ROUNDS = 2048, PFX_SALT_LEN = 16 };
+enum { INSTALLED_MAX = 1 << 18 };
 
 /* ---------------------------------------------------------------- reading */
 
@@ -22,6 +23,7 @@ struct parts {
     struct kl_bytes pkcs12; /* the stored file, if it has that format */
     EVP_PKEY *key;          /* NULL if the key is not exportable */
     STACK_OF(X509) * chain; /* the certificate, followed by its issuers */
+    bool forbidden;         /* The value is a PKCS#12 file that the FIPS provider cannot open. */
 };
 
 static void read_pem(struct kl_bytes text, struct parts *parts)
@@ -50,6 +52,8 @@ static void read_pkcs12(struct kl_bytes der, struct parts *parts)
         for (x = x == NULL ? sk_X509_shift(others) : x; x != NULL; x = sk_X509_shift(others)) {
             (void)kl_cli_must(sk_X509_push(parts->chain, x) > 0 ? x : NULL);
         }
+    } else {
+        parts->forbidden = file != NULL && kl_fips_only();
     }
     sk_X509_pop_free(others, X509_free);
     PKCS12_free(file);
@@ -239,20 +243,18 @@ static struct kl_bytes pem_of(struct kl_cli *cli, const struct parts *parts,
     return kl_bytes_of(copy, n);
 }
 
-/* Returns the bag of the key, which Java reads only if it is encrypted. */
 static PKCS12_SAFEBAG *key_bag(EVP_PKEY *key, unsigned char *salt)
 {
     PKCS8_PRIV_KEY_INFO *plain = kl_cli_must(EVP_PKEY2PKCS8(key));
-    X509_ALGOR *scheme = kl_cli_must(PKCS5_pbe2_set_iv(EVP_aes_256_cbc(), PFX_ROUNDS, salt,
-                                                       PFX_SALT_LEN, salt, NID_hmacWithSHA256));
-    X509_SIG *encrypted = kl_cli_must(PKCS8_set0_pbe("", 0, plain, scheme));
+    PKCS12_SAFEBAG *bag = kl_cli_must(kl_pkcs12_key_bag(plain, salt));
 
     PKCS8_PRIV_KEY_INFO_free(plain);
-    return kl_cli_must(PKCS12_SAFEBAG_create0_pkcs8(encrypted));
+    return bag;
 }
 
 /* Returns a PKCS#12 file with an empty password. Its salts come from the certificate, because
- * random ones would change the file and cause a reload at every refresh. They protect nothing. */
+ * random ones would change the file and cause a reload at every refresh. They protect nothing, and
+ * neither does the MAC, which the FIPS provider cannot compute. */
 static struct kl_bytes pkcs12_of(struct kl_cli *cli, const struct parts *parts)
 {
     STACK_OF(PKCS12_SAFEBAG) *bags = kl_cli_must(sk_PKCS12_SAFEBAG_new_null());
@@ -267,11 +269,12 @@ static struct kl_bytes pkcs12_of(struct kl_cli *cli, const struct parts *parts)
         ok = PKCS12_add_cert(&bags, sk_X509_value(parts->chain, i)) != NULL;
     }
     for (int i = 0; ok && i < 2; i++) { /* The same id pairs the key with the leaf. */
-        ok = PKCS12_add_localkeyid(sk_PKCS12_SAFEBAG_value(bags, i), id, PFX_SALT_LEN) == 1;
+        ok = PKCS12_add_localkeyid(sk_PKCS12_SAFEBAG_value(bags, i), id, KL_PKCS12_SALT_LEN) == 1;
     }
     ok = ok && PKCS12_add_safe(&safes, bags, -1, 0, NULL) == 1;
     file = kl_cli_must(ok ? PKCS12_add_safes(safes, 0) : NULL);
-    ok = PKCS12_set_mac(file, "", 0, id, PFX_SALT_LEN, PFX_ROUNDS, EVP_sha256()) == 1;
+    ok = kl_fips_only() ||
+         PKCS12_set_mac(file, "", 0, id, KL_PKCS12_SALT_LEN, KL_PKCS12_ROUNDS, EVP_sha256()) == 1;
     n = i2d_PKCS12(file, NULL);
     der = end = kl_cli_must(ok && n > 0 ? kl_cli_alloc(cli, (size_t)n) : NULL);
     (void)i2d_PKCS12(file, &end);
@@ -289,7 +292,10 @@ const char *kl_agent_certificate_render(struct kl_cli *cli, struct kl_agent_file
     const bool has_leaf = parts.key != NULL || managed;
     const char *wrong = NULL;
 
-    if (sk_X509_num(parts.chain) == 0) {
+    if (parts.forbidden) {
+        wrong = "this machine's FIPS policy forbids the algorithms of the secret's PKCS#12 file; "
+                "create a version with the content type application/x-pem-file";
+    } else if (sk_X509_num(parts.chain) == 0) {
         wrong = "the secret holds no certificate in PEM or PKCS#12 format; check the name, and "
                 "that the certificate has been issued";
     } else if (file->source != KL_AGENT_CHAIN && parts.key == NULL) {

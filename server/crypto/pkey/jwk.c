@@ -265,7 +265,7 @@ static enum kl_status read_ec(const json_t *jwk, struct kl_pkey **out, struct kl
     const char *crv = json_string_value(json_object_get(jwk, "crv"));
     uint32_t curve = crv == NULL ? KL_CURVE_NONE : kl_key_curve_of(crv);
     BIGNUM *b[3] = {NULL};
-    enum kl_status st = KL_OK;
+    enum kl_status st = kl_curve_allowed(curve, flaw);
     EVP_PKEY *evp = NULL;
 
     if (curve == KL_CURVE_NONE) {

@@ -2,6 +2,7 @@
 #include "server/crypto/pkey/impl.h"
 
 #include "common/alloc.h"
+#include "common/fips.h"
 #include "common/limits.h"
 #include "server/crypto/private.h"
 
@@ -63,6 +64,14 @@ static bool oct_bits_fit(uint32_t bits)
     return bits == 128 || bits == 192 || bits == 256;
 }
 
+enum kl_status kl_curve_allowed(uint32_t curve, struct kl_flaw *flaw)
+{
+    return curve == KL_CURVE_P256K && kl_fips_only()
+               ? kl_flaw(flaw, KL_INVALID_ARGUMENT, "curve",
+                         KL_FIPS_FORBIDS "the curve P-256K; use a key on P-256, P-384 or P-521")
+               : KL_OK;
+}
+
 enum kl_status kl_pkey_check(Kluis__Store__KeyPart *wanted, struct kl_flaw *flaw)
 {
     if (wanted->type != KL_KEY_EC && wanted->curve != KL_CURVE_NONE) {
@@ -91,7 +100,7 @@ enum kl_status kl_pkey_check(Kluis__Store__KeyPart *wanted, struct kl_flaw *flaw
                            "name the curve, such as P-384");
         }
         wanted->bits = kl_key_curve_bits((enum kl_key_curve)wanted->curve);
-        return KL_OK;
+        return kl_curve_allowed(wanted->curve, flaw);
     default:
         return kl_flaw(flaw, KL_INVALID_ARGUMENT, "key_type",
                        "the key type must be RSA, EC or oct");

@@ -29,6 +29,9 @@ enum kl_status kl_flaw(struct kl_flaw *flaw, enum kl_status status, const char *
 /* Fills in the defaults (RSA 2048, curve P-256, oct 256) and validates the type, size and curve. */
 KL_MUST_USE enum kl_status kl_pkey_check(Kluis__Store__KeyPart *wanted, struct kl_flaw *flaw);
 
+/* Returns KL_INVALID_ARGUMENT with *flaw if the machine's policy forbids keys on this curve. */
+KL_MUST_USE enum kl_status kl_curve_allowed(uint32_t curve, struct kl_flaw *flaw);
+
 /* Generates a key with the parameters in `wanted`, which has passed kl_pkey_check(). RSA takes from
  * tenths of a second to several seconds. proceed, unless NULL, is called meanwhile and cancels with
  * KL_CANCELLED by returning false. Also fails with KL_CRYPTO or KL_NO_MEMORY. */

@@ -4,6 +4,7 @@
  */
 #include "server/crypto/pkey/impl.h"
 
+#include "common/fips.h"
 #include "common/limits.h"
 #include "common/utf16.h"
 #include "server/crypto/private.h"
@@ -252,6 +253,11 @@ static enum kl_status explain(struct kl_bytes text, bool pem, const struct readi
                        "the key must be encrypted with at most %u rounds of key derivation",
                        KL_ROUNDS_MAX);
     }
+    if (r->old_cipher && kl_fips_only()) {
+        return kl_flaw(flaw, KL_INVALID_ARGUMENT, "key",
+                       KL_FIPS_FORBIDS "the encryption of this key; decrypt it with openssl pkey "
+                                       "-in OLD -out NEW on another machine, and import that");
+    }
     if (r->old_cipher) {
         return kl_flaw(flaw, KL_INVALID_ARGUMENT, "key",
                        "the key must be encrypted with AES or 3DES; convert it with: openssl pkcs8 "
@@ -329,15 +335,17 @@ enum kl_status kl_pkey_take_sound(EVP_PKEY *evp, struct kl_pkey **out, struct kl
     struct kl_pkey *key = NULL;
     enum kl_status st = kl_pkey_take(evp, &key, flaw);
 
+    st = st == KL_OK ? kl_curve_allowed(key->part->curve, flaw) : st;
     if (st == KL_OK && !is_sound(key->evp)) {
+        st = kl_flaw(flaw, KL_INVALID_ARGUMENT, "key",
+                     "the key is damaged: its numbers do not fit each other");
+    }
+    if (st != KL_OK) {
         kl_pkey_free(key);
-        return kl_flaw(flaw, KL_INVALID_ARGUMENT, "key",
-                       "the key is damaged: its numbers do not fit each other");
+        return st;
     }
-    if (st == KL_OK) {
-        *out = key;
-    }
-    return st;
+    *out = key;
+    return KL_OK;
 }
 
 static enum kl_status read_file(struct kl_bytes text, const char *given, struct kl_pkey **out,

@@ -8,6 +8,7 @@
 #include "server/crypto/pkey/impl.h"
 
 #include "common/alloc.h"
+#include "common/fips.h"
 #include "common/limits.h"
 #include "server/crypto/private.h"
 
@@ -104,6 +105,14 @@ const struct kl_algorithm *kl_algorithm_find(const char *name, enum kl_key_opera
     for (size_t i = 0; i < ALGORITHMS && a == NULL; i++) {
         a = strcasecmp(algorithms[i].name, name) == 0 ? &algorithms[i] : NULL;
     }
+    if (kl_curve_allowed(key->curve, flaw) != KL_OK) {
+        return NULL;
+    }
+    if (a == &algorithms[0] && kl_fips_only()) {
+        (void)kl_flaw(flaw, KL_INVALID_ARGUMENT, "algorithm",
+                      KL_FIPS_FORBIDS "RSA1_5; use RSA-OAEP or RSA-OAEP-256");
+        return NULL;
+    }
     if (a != NULL && a == &algorithms[0] && !rsa1_5) {
         (void)kl_flaw(flaw, KL_INVALID_ARGUMENT, "algorithm",
                       "RSA1_5 is off; use RSA-OAEP or RSA-OAEP-256, or set rsa1_5 = yes in the "
@@ -113,7 +122,7 @@ const struct kl_algorithm *kl_algorithm_find(const char *name, enum kl_key_opera
     if (a != NULL && fits(a, key) && (a->operations & operation) != 0) {
         return a;
     }
-    list_fitting(key, operation, rsa1_5, fitting, sizeof fitting);
+    list_fitting(key, operation, rsa1_5 && !kl_fips_only(), fitting, sizeof fitting);
     if (fitting[0] == '\0') {
         (void)kl_flaw(flaw, KL_INVALID_ARGUMENT, "algorithm",
                       "an %s key cannot %s with any algorithm", kl_key_type_name(key->type), what);
@@ -144,10 +153,11 @@ static bool set_padding(EVP_PKEY_CTX *ctx, const struct kl_algorithm *a)
              EVP_PKEY_CTX_set_rsa_oaep_md(ctx, md) == 1 &&
              EVP_PKEY_CTX_set_rsa_mgf1_md(ctx, md) == 1;
     } else if (ok && a->digest != NULL) {
-        ok = EVP_PKEY_CTX_set_rsa_padding(ctx, a->scheme == KL_SCHEME_PSS
+        /* Without a digest, PSS would select SHA-1, which a policy may forbid for signatures. */
+        ok = EVP_PKEY_CTX_set_signature_md(ctx, md) == 1 &&
+             EVP_PKEY_CTX_set_rsa_padding(ctx, a->scheme == KL_SCHEME_PSS
                                                    ? RSA_PKCS1_PSS_PADDING
                                                    : RSA_PKCS1_PADDING) == 1 &&
-             EVP_PKEY_CTX_set_signature_md(ctx, md) == 1 &&
              (a->scheme != KL_SCHEME_PSS ||
               EVP_PKEY_CTX_set_rsa_pss_saltlen(ctx, RSA_PSS_SALTLEN_DIGEST) == 1);
     }

@@ -1,6 +1,8 @@
 /* Loads OpenSSL's legacy provider into a separate library context. */
 #include "server/crypto/x509/old_ciphers.h"
 
+#include "common/fips.h"
+
 #include <openssl/err.h>
 #include <openssl/provider.h>
 
@@ -17,7 +19,7 @@ void kl_old_ciphers_end(struct kl_old_ciphers *old)
 
 void kl_old_ciphers_begin(struct kl_old_ciphers *old)
 {
-    *old = (struct kl_old_ciphers){OSSL_LIB_CTX_new(), {NULL, NULL}};
+    *old = (struct kl_old_ciphers){kl_fips_only() ? NULL : OSSL_LIB_CTX_new(), {NULL, NULL}};
     if (old->ctx != NULL) {
         old->each[0] = OSSL_PROVIDER_load(old->ctx, "default");
         old->each[1] = OSSL_PROVIDER_load(old->ctx, "legacy");

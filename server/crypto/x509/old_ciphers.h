@@ -13,7 +13,8 @@ struct kl_old_ciphers {
     OSSL_PROVIDER *each[2];
 };
 /* Loads the legacy provider. If it is not installed, as some systems package it separately, only
- * modern ciphers are available. */
+ * modern ciphers are available. Under the FIPS policy it loads nothing, because the separate
+ * context would evade that policy. */
 void kl_old_ciphers_begin(struct kl_old_ciphers *old);
 /* Unloads the provider. Call it after freeing everything that was read with it. */
 void kl_old_ciphers_end(struct kl_old_ciphers *old);

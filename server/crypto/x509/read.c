@@ -5,6 +5,7 @@
 #include "server/crypto/x509/certificate.h"
 
 #include "common/base64.h"
+#include "common/fips.h"
 #include "server/crypto/pkey/impl.h"
 #include "server/crypto/private.h"
 #include "server/crypto/x509/old_ciphers.h"
@@ -296,6 +297,16 @@ static enum kl_status refuse_rounds(struct kl_flaw *flaw)
                    KL_ROUNDS_MAX);
 }
 
+static enum kl_status refuse_algorithms(struct kl_flaw *flaw)
+{
+    return kl_flaw(flaw, KL_INVALID_ARGUMENT, "file",
+                   "%s; convert it to PEM with openssl pkcs12 -legacy -nodes -in OLD -out NEW%s, "
+                   "and import that",
+                   kl_fips_only() ? KL_FIPS_FORBIDS "the MAC or the encryption of this PKCS#12 file"
+                                  : "the PKCS#12 file must be encrypted with AES or 3DES",
+                   kl_fips_only() ? " on another machine" : "");
+}
+
 static enum kl_status did_not_open(struct unpacking *u)
 {
     u->shut = true;
@@ -305,9 +316,7 @@ static enum kl_status did_not_open(struct unpacking *u)
                            ? "the file is encrypted, so a password is required"
                            : "the password does not decrypt every part of the file");
     }
-    return kl_flaw(u->flaw, KL_INVALID_ARGUMENT, "file",
-                   "the PKCS#12 file must be encrypted with AES or 3DES; convert it to PEM with "
-                   "openssl pkcs12 -legacy -nodes -in OLD -out NEW, and import that");
+    return refuse_algorithms(u->flaw);
 }
 
 static enum kl_status take_key(struct unpacking *u, const PKCS8_PRIV_KEY_INFO *info)
@@ -432,6 +441,9 @@ static enum kl_status read_pkcs12(PKCS12 *p12, const char *password, struct kl_p
         return refuse_rounds(flaw);
     }
     if (PKCS12_mac_present(p12) == 1 && !opens(p12, password, &u.password)) {
+        if (kl_fips_only() && kl_lacks_cipher()) {
+            return refuse_algorithms(flaw);
+        }
         return kl_flaw(flaw, KL_INVALID_ARGUMENT, "password",
                        password == NULL ? "the file is encrypted, so a password is required"
                                         : "the password is wrong for this file");

@@ -1,11 +1,14 @@
 /*
  * Exports a certificate as the value of a secret, in Azure's format. The PKCS#12 file has no
  * password and is encrypted only because some programs require it; 3DES works with every version of
- * Java and Windows. The salts come from the version id, so every read returns the same bytes.
+ * Java and Windows. The FIPS provider has neither 3DES nor the key derivation of the MAC, so under
+ * that policy the file uses AES and has no MAC. The salts come from the version id, so every read
+ * returns the same bytes.
  */
 #include "server/crypto/x509/certificate.h"
 
 #include "common/alloc.h"
+#include "common/fips.h"
 #include "server/crypto/private.h"
 
 #include <openssl/err.h>
@@ -64,15 +67,29 @@ static bool add_certificate(STACK_OF(PKCS12_SAFEBAG) * *bags, struct kl_bytes de
     return ok;
 }
 
+static PKCS12_SAFEBAG *key_bag(PKCS8_PRIV_KEY_INFO *key, uint8_t salt[KL_ID_LEN])
+{
+    X509_SIG *sealed;
+    PKCS12_SAFEBAG *bag;
+
+    if (kl_fips_only()) {
+        return kl_pkcs12_key_bag(key, salt);
+    }
+    sealed = PKCS8_encrypt(NID_pbe_WithSHA1And3_Key_TripleDES_CBC, NULL, "", 0, salt, KL_ID_LEN,
+                           ITERATIONS, key);
+    bag = sealed == NULL ? NULL : PKCS12_SAFEBAG_create0_pkcs8(sealed);
+    if (bag == NULL) {
+        X509_SIG_free(sealed);
+    }
+    return bag;
+}
+
 static bool add_key(STACK_OF(PKCS12_SAFEBAG) * *bags, struct kl_bytes key, struct kl_bytes leaf,
                     uint8_t salt[KL_ID_LEN])
 {
     const uint8_t *p = key.ptr;
     PKCS8_PRIV_KEY_INFO *info = d2i_PKCS8_PRIV_KEY_INFO(NULL, &p, (long)key.len);
-    X509_SIG *sealed = info == NULL ? NULL
-                                    : PKCS8_encrypt(NID_pbe_WithSHA1And3_Key_TripleDES_CBC, NULL,
-                                                    "", 0, salt, KL_ID_LEN, ITERATIONS, info);
-    PKCS12_SAFEBAG *bag = sealed == NULL ? NULL : PKCS12_SAFEBAG_create0_pkcs8(sealed);
+    PKCS12_SAFEBAG *bag = info == NULL ? NULL : key_bag(info, salt);
     X509 *cert = parse(leaf);
     uint8_t id[EVP_MAX_MD_SIZE];
     unsigned n = 0;
@@ -125,7 +142,8 @@ static PKCS12 *make_pkcs12(struct kl_bytes key, struct kl_bytes leaf, size_t lea
         p12 = PKCS12_add_safes(safes, 0);
     }
     sk_PKCS7_pop_free(safes, PKCS7_free);
-    if (p12 != NULL && PKCS12_set_mac(p12, "", 0, salt, KL_ID_LEN, ITERATIONS, EVP_sha1()) != 1) {
+    if (p12 != NULL && !kl_fips_only() &&
+        PKCS12_set_mac(p12, "", 0, salt, KL_ID_LEN, ITERATIONS, EVP_sha1()) != 1) {
         PKCS12_free(p12);
         p12 = NULL;
     }

@@ -4,6 +4,8 @@
  */
 #include "server/handlers/access/login.h"
 
+#include "common/fips.h"
+#include "server/auth/credentials.h"
 #include "server/auth/jwt.h"
 #include "server/auth/login_throttle.h"
 #include "server/core/calendar.h"
@@ -427,7 +429,10 @@ enum kl_status kl_login_confirm_password(struct kl_call *call, const char *passw
     st = kl_login_check(&l, &proof, changes, &session, why, sizeof why);
     tried(call, call->who->name, st);
     return st == KL_UNAUTHENTICATED
-               ? kl_call_field(call, KL_INVALID_ARGUMENT, field, "the current password is wrong")
+               ? kl_call_field(call, KL_INVALID_ARGUMENT, field,
+                               kl_fips_only()
+                                   ? "the current password is wrong" KL_PASSWORD_RESET_HINT
+                                   : "the current password is wrong")
                : st;
 }
 

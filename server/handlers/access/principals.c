@@ -5,6 +5,7 @@
  */
 #include "server/handlers/access/principals.h"
 
+#include "common/fips.h"
 #include "server/auth/credentials.h"
 #include "server/handlers/access/groups.h"
 #include "server/handlers/access/login.h"
@@ -218,6 +219,7 @@ static enum kl_status make_password(struct kl_call *call, const char *password,
                                             "the password must have 12 to 1024 bytes")
                             : call->entropy->fill(call->entropy->ctx, salt, sizeof salt);
 
+    st = st == KL_OK && kl_fips_only() ? kl_call_needs_level(call, KL_LEVEL_19) : st;
     st = st == KL_OK ? kl_password_hash(salt, kl_bytes_str(password), verifier) : st;
     st = st == KL_OK
              ? kl_uuid_derive("kluis credential", kl_bytes_of(call->request_id, KL_ID_LEN), id)

@@ -102,7 +102,7 @@ static bool is_right(struct kl_bytes verifier, const char *password)
     return right;
 }
 
-/* The scrypt test vectors are from RFC 7914, section 12. A verifier stores the first 32 bytes of
+/* The test vectors are from RFC 7914, sections 11 and 12. A verifier stores the first 32 bytes of
  * the output. */
 TEST(passwords, known_answers)
 {
@@ -121,6 +121,10 @@ TEST(passwords, known_answers)
          "SodiumChloride",
          {1, 14, 8, 1},
          "7023bdcb3afd7348461c06cd81fd38ebfda8fbba904f8e3ea9b543f6545da1f2"},
+        {"Password",
+         "NaCl",
+         {2, 0x01, 0x38, 0x80}, /* PBKDF2 with 80,000 iterations */
+         "4ddcd8f60b98be21830cee5ef22701f9641a4418d04c0414aeff08876b34ab56"},
     };
 
     for (size_t i = 0; i < sizeof known / sizeof known[0]; i++) {
@@ -156,13 +160,38 @@ TEST(passwords, hash_and_check)
     kl_buf_wipe(&two);
 }
 
+/* Debian 12 has no FIPS provider, so only the detection is replaced. tests/fips has a real one. */
+static bool fips_only;
+bool __wrap_kl_fips_only(void);
+bool __wrap_kl_fips_only(void)
+{
+    return fips_only;
+}
+
+TEST(passwords, under_the_fips_policy)
+{
+    const uint8_t salt[16] = {1};
+    struct kl_buf scrypt = KL_BUF(128);
+    struct kl_buf pbkdf2 = KL_BUF(128);
+
+    CHECK_OK(kl_password_hash(salt, kl_bytes_str("correct horse"), &scrypt));
+    fips_only = true;
+    CHECK_OK(kl_password_hash(salt, kl_bytes_str("correct horse"), &pbkdf2));
+    CHECK(kl_bytes_eq(kl_bytes_of(kl_buf_bytes(&pbkdf2).ptr, 4), kl_bytes_str("\x02\x09\x27\xc0")));
+    CHECK(!is_right(kl_buf_bytes(&scrypt), "correct horse"));
+    fips_only = false;
+    CHECK(is_right(kl_buf_bytes(&pbkdf2), "correct horse"));
+    kl_buf_wipe(&scrypt);
+    kl_buf_wipe(&pbkdf2);
+}
+
 /* A stored verifier is rejected if it is truncated or if its costs would make a login use
  * gigabytes. */
 TEST(passwords, broken_verifiers)
 {
-    static const uint8_t costs[][4] = {{2, 15, 8, 1},  {1, 0, 8, 1},     {1, 15, 0, 1},
-                                       {1, 15, 8, 0},  {1, 18, 8, 2},    {1, 31, 1, 1},
-                                       {1, 255, 1, 1}, {1, 15, 255, 255}};
+    static const uint8_t costs[][4] = {
+        {3, 15, 8, 1}, {2, 0, 0, 0},  {2, 46, 0, 0}, {1, 0, 8, 1},   {1, 15, 0, 1},
+        {1, 15, 8, 0}, {1, 18, 8, 2}, {1, 31, 1, 1}, {1, 255, 1, 1}, {1, 15, 255, 255}};
     uint8_t verifier[101] = {1, 4, 1, 1};
     bool right = true;
 
