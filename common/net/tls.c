@@ -229,10 +229,14 @@ static enum kl_status load_own(SSL_CTX *ctx, const struct kl_tls_files *files, c
     }
     ERR_clear_error();
     if (SSL_CTX_use_certificate_chain_file(ctx, files->cert_file) != 1) {
-        (void)snprintf(err, err_len,
-                       "certificate file %s cannot be loaded (%s); it must be in PEM format, with "
-                       "a line break after each certificate",
-                       files->cert_file, last_error());
+        const int reason = ERR_GET_REASON(ERR_peek_last_error());
+        const bool weak = reason == SSL_R_EE_KEY_TOO_SMALL || reason == SSL_R_CA_KEY_TOO_SMALL ||
+                          reason == SSL_R_CA_MD_TOO_WEAK;
+
+        (void)snprintf(err, err_len, "certificate file %s cannot be loaded (%s); %s",
+                       files->cert_file, last_error(),
+                       weak ? "this machine's openssl.cnf demands a stronger certificate"
+                            : "it must be in PEM format, with a line break after each certificate");
         return KL_CRYPTO;
     }
     if (SSL_CTX_use_PrivateKey_file(ctx, files->key_file, SSL_FILETYPE_PEM) != 1 &&

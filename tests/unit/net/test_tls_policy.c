@@ -86,3 +86,14 @@ TEST(tls_policy, that_allows_nothing_is_named)
            "cannot create a TLS context: this machine's openssl.cnf allows no TLS 1.3 suite with "
            "AES-GCM or ChaCha20; add one to Ciphersuites");
 }
+
+TEST(tls_policy, that_refuses_the_certificate_is_named)
+{
+    char expected[512];
+
+    (void)snprintf(expected, sizeof expected,
+                   "certificate file %s cannot be loaded (ee key too small); this machine's "
+                   "openssl.cnf demands a stronger certificate",
+                   fixture_files(CERT_NODE1).cert_file);
+    expect("CipherString = DEFAULT@SECLEVEL=5", KL_TLS_SERVER, expected);
+}
