@@ -26,6 +26,13 @@ check_c_source_compiles("
 int main(void) { return 0; }" KLUIS_FORTIFIED)
 unset(CMAKE_REQUIRED_FLAGS)
 
+# Every program and shared library gets the linker hardening of Debian's packages. Binding all symbols at load also
+# protects secrets: lazy binding saves the vector registers, which may hold part of one, on the calling thread's stack.
+# Without check_pie_supported(), CMake leaves it to the compiler's default whether a program is position-independent.
+add_link_options(LINKER:-z,relro LINKER:-z,now LINKER:-z,noexecstack)
+include(CheckPIESupported)
+check_pie_supported(LANGUAGES C)
+
 # Links the programs of this folder and those below it with lld, if it is installed. That halves the time for hundreds
 # of large test programs. The search comes first, because CMake would remember a failed check after lld is installed.
 function(kluis_prefer_lld)
