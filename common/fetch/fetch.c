@@ -4,16 +4,18 @@
 #include "common/alloc.h"
 #include "common/fetch/libcurl.h"
 #include "common/fetch/system_cas.h"
+#include "common/os/os.h"
 
 #include <arpa/inet.h>
 #include <assert.h>
 #include <ctype.h>
 #include <openssl/err.h>
+#include <openssl/sha.h>
 #include <openssl/ssl.h>
 #include <stdio.h>
 #include <string.h>
 
-enum { POLL_MS = 100 };
+enum { POLL_MS = 100, LIBCURL_GRACE_MS = 1000 };
 
 /* ---- URLs and forms ---- */
 
@@ -118,23 +120,12 @@ enum kl_status kl_form_add(struct kl_buf *form, const char *name, const char *va
 
 /* libcurl keeps its cache of connections in the multi handle. */
 struct kl_fetch_session {
-    CURLM *multi;
+    CURLM *multi; /* NULL until a request needs it. */
 };
 
 struct kl_fetch_session *kl_fetch_session_new(void)
 {
-    struct kl_fetch_session *session =
-        kl_fetch_load(NULL, 0) ? kl_calloc(1, sizeof *session) : NULL;
-
-    if (session == NULL) {
-        return NULL;
-    }
-    session->multi = kl_curl->multi_init();
-    if (session->multi == NULL) {
-        kl_free(session);
-        return NULL;
-    }
-    return session;
+    return kl_fetch_load(NULL, 0) ? kl_calloc(1, sizeof(struct kl_fetch_session)) : NULL;
 }
 
 void kl_fetch_session_free(struct kl_fetch_session *session)
@@ -148,9 +139,11 @@ void kl_fetch_session_free(struct kl_fetch_session *session)
 struct transfer {
     const struct kl_fetch *request;
     CURL *easy;
-    struct curl_slist *headers, *connect_to;
+    struct curl_slist *headers, *connect_to, *resolve;
     struct kl_buf *body;
     enum kl_status body_status;
+    bool parsed_system_cas; /* The CAs of system_cas.h replace libcurl's CA file. */
+    bool looking_up;        /* libcurl may be waiting for DNS. */
     char error[CURL_ERROR_SIZE];
 };
 
@@ -163,38 +156,120 @@ static size_t on_data(char *data, size_t size, size_t count, void *arg)
     return t->body_status == KL_OK ? size * count : 0;
 }
 
+static int on_lookup(void *resolver, void *reserved, void *arg)
+{
+    (void)resolver;
+    (void)reserved;
+    ((struct transfer *)arg)->looking_up = true;
+    return 0;
+}
+
+static int on_socket(void *arg, curl_socket_t fd, curlsocktype purpose)
+{
+    (void)fd;
+    (void)purpose;
+    ((struct transfer *)arg)->looking_up = false;
+    return CURL_SOCKOPT_OK;
+}
+
+/* Restores the range of TLS versions in openssl.cnf, which libcurl overwrites at both ends, and
+ * narrows it to TLS 1.2 or later. libcurl leaves the ciphers and groups as they are. */
+static bool restore_versions(SSL_CTX *context)
+{
+    SSL_CTX *policy = SSL_CTX_new(TLS_client_method());
+    bool restored = false;
+
+    if (policy != NULL) {
+        const long min = SSL_CTX_get_min_proto_version(policy);
+
+        restored =
+            SSL_CTX_set_min_proto_version(context, min > TLS1_2_VERSION ? min : TLS1_2_VERSION) ==
+                1 &&
+            SSL_CTX_set_max_proto_version(context, SSL_CTX_get_max_proto_version(policy)) == 1;
+    }
+    SSL_CTX_free(policy);
+    return restored;
+}
+
+/* Verifies the server against these CAs alone. They get a store of their own, because libcurl may
+ * put the system's CAs into its store, before or after the callback. */
+static CURLcode trust_only(SSL_CTX *context, const char *ca)
+{
+    char no_password[] = "";
+    BIO *text = BIO_new_mem_buf(ca, -1);
+    STACK_OF(X509_INFO) *parsed =
+        text == NULL ? NULL : PEM_X509_INFO_read_bio(text, NULL, NULL, no_password);
+    X509_STORE *store = X509_STORE_new();
+    /* As with libcurl's own store, an intermediate CA may be the trust anchor. */
+    bool stored = text != NULL && store != NULL &&
+                  X509_STORE_set_flags(store, X509_V_FLAG_PARTIAL_CHAIN) == 1;
+    bool found = false;
+
+    for (int i = 0; stored && i < sk_X509_INFO_num(parsed); i++) {
+        X509 *certificate = sk_X509_INFO_value(parsed, i)->x509;
+
+        found = found || certificate != NULL;
+        stored = certificate == NULL || X509_STORE_add_cert(store, certificate) == 1;
+    }
+    stored = stored && SSL_CTX_set1_verify_cert_store(context, store) == 1;
+    X509_STORE_free(store);
+    sk_X509_INFO_pop_free(parsed, X509_INFO_free);
+    BIO_free(text);
+    return !stored ? CURLE_OUT_OF_MEMORY : found ? CURLE_OK : CURLE_SSL_CACERT_BADFILE;
+}
+
+static bool has_own_ca(const struct kl_fetch *r)
+{
+    return r->ca != NULL && r->ca[0] != '\0';
+}
+
 static CURLcode on_tls_context(CURL *easy, void *context, void *arg)
 {
+    struct transfer *t = arg;
+    const bool to_proxy = SSL_CTX_get_min_proto_version(context) == TLS1_3_VERSION;
+
     (void)easy;
-    (void)arg;
+    t->looking_up = false; /* With a SOCKS proxy, a lookup can follow the last socket. */
     (void)SSL_CTX_set_options(context, SSL_OP_CLEANSE_PLAINTEXT);
     /* libcurl would write the session keys to the file that SSLKEYLOGFILE names. */
     SSL_CTX_set_keylog_callback(context, NULL);
-    return CURLE_OK;
-}
-
-static CURLcode on_system_tls_context(CURL *easy, void *context, void *arg)
-{
-    return kl_system_cas_add(SSL_CTX_get_cert_store(context)) ? on_tls_context(easy, context, arg)
-                                                              : CURLE_OUT_OF_MEMORY;
+    if (!restore_versions(context) ||
+        (t->parsed_system_cas && !kl_system_cas_add(SSL_CTX_get_cert_store(context)))) {
+        return CURLE_OUT_OF_MEMORY;
+    }
+    return has_own_ca(t->request) && !to_proxy ? trust_only(context, t->request->ca) : CURLE_OK;
 }
 
 /* Replaces libcurl's CA file by the parsed copy. libcurl still searches its CA folder, and reports
  * a file that is unusable. */
-static CURLcode set_system_cas(CURL *easy)
+static CURLcode set_system_cas(struct transfer *t)
 {
-    char *path = NULL;
-    CURLcode code = kl_curl->easy_getinfo(easy, CURLINFO_CAINFO, &path);
-
-    if (code != CURLE_OK || path == NULL || !kl_system_cas_refresh(path)) {
-        return code;
+    if (kl_curl->ca_file == NULL || !kl_system_cas_refresh(kl_curl->ca_file)) {
+        return CURLE_OK;
     }
-    code = kl_curl->easy_setopt(easy, CURLOPT_CAINFO, (char *)NULL);
-    /* A store that libcurl keeps for the session would still hold a CA that has been removed. */
-    code = code == CURLE_OK ? kl_curl->easy_setopt(easy, CURLOPT_CA_CACHE_TIMEOUT, 0L) : code;
-    return code == CURLE_OK
-               ? kl_curl->easy_setopt(easy, CURLOPT_SSL_CTX_FUNCTION, on_system_tls_context)
-               : code;
+    t->parsed_system_cas = true;
+    /* A store that libcurl keeps for the session would still hold a CA that has been removed.
+     * Before 7.87, libcurl has neither that store nor this option. */
+    (void)kl_curl->easy_setopt(t->easy, CURLOPT_CA_CACHE_TIMEOUT, 0L);
+    return kl_curl->easy_setopt(t->easy, CURLOPT_CAINFO, (char *)NULL);
+}
+
+/* libcurl does not see the CAs of trust_only(), and would reuse a connection or a TLS session that
+ * other CAs have verified. It does compare the CA folder, which therefore gets a name that contains
+ * the digest of the CAs and that cannot exist. */
+static CURLcode set_own_ca(CURL *easy, const char *ca)
+{
+    uint8_t digest[SHA256_DIGEST_LENGTH];
+    char folder[16 + 2 * sizeof digest] = "/dev/null/";
+    const size_t n = strlen(folder);
+    CURLcode code;
+
+    if (SHA256((const uint8_t *)ca, strlen(ca), digest) == NULL ||
+        OPENSSL_buf2hexstr_ex(folder + n, sizeof folder - n, NULL, digest, sizeof digest, 0) != 1) {
+        return CURLE_OUT_OF_MEMORY;
+    }
+    code = kl_curl->easy_setopt(easy, CURLOPT_CAPATH, folder);
+    return code == CURLE_OK ? kl_curl->easy_setopt(easy, CURLOPT_CAINFO, (char *)NULL) : code;
 }
 
 static CURLcode set_pem(CURL *easy, CURLoption option, const char *pem)
@@ -205,24 +280,28 @@ static CURLcode set_pem(CURL *easy, CURLoption option, const char *pem)
     return kl_curl->easy_setopt(easy, option, &blob);
 }
 
-static CURLcode set_tls(CURL *easy, const char *ca)
+static CURLcode set_tls(struct transfer *t)
 {
-    CURLcode code = kl_curl->easy_setopt(easy, CURLOPT_SSL_VERIFYPEER, 1L);
+    static const struct {
+        CURLoption option;
+        long value;
+    } numbers[] = {
+        {CURLOPT_SSL_VERIFYPEER, 1},
+        {CURLOPT_SSL_VERIFYHOST, 2},
+        /* on_tls_context() replaces these versions. They only let it recognise the connection to an
+         * HTTPS proxy, which must not trust the request's CAs. */
+        {CURLOPT_SSLVERSION, CURL_SSLVERSION_TLSv1_2},
+        {CURLOPT_PROXY_SSLVERSION, CURL_SSLVERSION_TLSv1_3},
+    };
+    CURLcode code = kl_curl->easy_setopt(t->easy, CURLOPT_SSL_CTX_FUNCTION, on_tls_context);
 
-    code = code == CURLE_OK ? kl_curl->easy_setopt(easy, CURLOPT_SSL_VERIFYHOST, 2L) : code;
-    code = code == CURLE_OK
-               ? kl_curl->easy_setopt(easy, CURLOPT_SSLVERSION, (long)CURL_SSLVERSION_TLSv1_2)
-               : code;
-    code = code == CURLE_OK ? kl_curl->easy_setopt(easy, CURLOPT_SSL_CTX_FUNCTION, on_tls_context)
-                            : code;
-    if (code == CURLE_OK && ca != NULL && ca[0] != '\0') {
-        /* The blob replaces only the system's CA file, so its CA folder must be turned off. */
-        code = set_pem(easy, CURLOPT_CAINFO_BLOB, ca);
-        code = code == CURLE_OK ? kl_curl->easy_setopt(easy, CURLOPT_CAPATH, (char *)NULL) : code;
-    } else if (code == CURLE_OK) {
-        code = set_system_cas(easy);
+    for (size_t i = 0; code == CURLE_OK && i < sizeof numbers / sizeof numbers[0]; i++) {
+        code = kl_curl->easy_setopt(t->easy, numbers[i].option, numbers[i].value);
     }
-    return code;
+    if (code != CURLE_OK) {
+        return code;
+    }
+    return has_own_ca(t->request) ? set_own_ca(t->easy, t->request->ca) : set_system_cas(t);
 }
 
 /* Returns false if a header could add a second header or end the request's head. */
@@ -275,29 +354,31 @@ static CURLcode set_options(struct transfer *t, bool direct)
     } numbers[] = {
         {CURLOPT_NOSIGNAL, 1},
         {CURLOPT_FOLLOWLOCATION, 0},
-        {CURLOPT_TIMEOUT_MS, (long)r->timeout_ms},
+        {CURLOPT_PROTOCOLS, CURLPROTO_HTTPS | (r->allow_http ? CURLPROTO_HTTP : 0)},
+        /* libcurl divides this time among a host's addresses. The deadline of run() comes first,
+         * because at its own, an old libcurl would wait for a hanging DNS lookup. */
+        {CURLOPT_TIMEOUT_MS, (long)r->timeout_ms + LIBCURL_GRACE_MS},
         {CURLOPT_HTTP_VERSION, CURL_HTTP_VERSION_1_1},
-        /* Without this, libcurl waits for a hanging DNS lookup even after the deadline. */
-        {CURLOPT_QUICK_EXIT, 1},
         {CURLOPT_POSTFIELDSIZE, post ? (long)content.len : -1},
     };
     const struct {
         CURLoption option;
         const void *value; /* NULL keeps the default. */
     } pointers[] = {
-        {CURLOPT_ERRORBUFFER, t->error},
-        {CURLOPT_URL, r->url},
-        {CURLOPT_PROTOCOLS_STR, r->allow_http ? "http,https" : "https"},
-        {CURLOPT_PROXY, direct ? "" : NULL},
-        {CURLOPT_USERAGENT, "kluis"},
-        {CURLOPT_HTTPHEADER, t->headers},
-        {CURLOPT_USERNAME, r->user},
-        {CURLOPT_PASSWORD, r->password},
-        {CURLOPT_WRITEDATA, t},
-        {CURLOPT_POSTFIELDS, post ? data : NULL},
+        {CURLOPT_ERRORBUFFER, t->error},     {CURLOPT_URL, r->url},
+        {CURLOPT_PROXY, direct ? "" : NULL}, {CURLOPT_USERAGENT, "kluis"},
+        {CURLOPT_HTTPHEADER, t->headers},    {CURLOPT_USERNAME, r->user},
+        {CURLOPT_PASSWORD, r->password},     {CURLOPT_WRITEDATA, t},
+        {CURLOPT_RESOLVER_START_DATA, t},    {CURLOPT_SOCKOPTDATA, t},
+        {CURLOPT_SSL_CTX_DATA, t},           {CURLOPT_POSTFIELDS, post ? data : NULL},
     };
     CURLcode code = kl_curl->easy_setopt(t->easy, CURLOPT_WRITEFUNCTION, on_data);
 
+    code = code == CURLE_OK
+               ? kl_curl->easy_setopt(t->easy, CURLOPT_RESOLVER_START_FUNCTION, on_lookup)
+               : code;
+    code =
+        code == CURLE_OK ? kl_curl->easy_setopt(t->easy, CURLOPT_SOCKOPTFUNCTION, on_socket) : code;
     for (size_t i = 0; code == CURLE_OK && i < sizeof numbers / sizeof numbers[0]; i++) {
         code = kl_curl->easy_setopt(t->easy, numbers[i].option, numbers[i].value);
     }
@@ -333,18 +414,32 @@ static CURLcode set_server_name(struct transfer *t, const char *origin)
                             : code;
 }
 
+/* Callers trust "localhost" to be this machine, but libcurl 7.76 would ask the resolver. */
+static CURLcode pin_localhost(struct transfer *t, const char *origin)
+{
+    char text[KL_ORIGIN_LEN + 32];
+
+    if (strncmp(origin, "localhost:", strlen("localhost:")) != 0) {
+        return CURLE_OK;
+    }
+    (void)snprintf(text, sizeof text, "%s:127.0.0.1,[::1]", origin);
+    t->resolve = kl_curl->slist_append(NULL, text);
+    return t->resolve == NULL ? CURLE_OUT_OF_MEMORY
+                              : kl_curl->easy_setopt(t->easy, CURLOPT_RESOLVE, t->resolve);
+}
+
 static CURLcode set_route(struct transfer *t, const struct kl_url *url)
 {
     const struct kl_fetch_route *route = &t->request->route;
-    CURLcode code = CURLE_OK;
+    CURLcode code = pin_localhost(t, url->origin);
 
-    if (route->unix_socket != NULL) {
+    if (code == CURLE_OK && route->unix_socket != NULL) {
         code = kl_curl->easy_setopt(t->easy, CURLOPT_UNIX_SOCKET_PATH, route->unix_socket);
     }
     if (url->plain) {
         return code;
     }
-    code = code == CURLE_OK ? set_tls(t->easy, t->request->ca) : code;
+    code = code == CURLE_OK ? set_tls(t) : code;
     if (code == CURLE_OK && route->proxy != NULL) {
         code = kl_curl->easy_setopt(t->easy, CURLOPT_PROXY, route->proxy);
         code = code == CURLE_OK ? kl_curl->easy_setopt(t->easy, CURLOPT_NOPROXY, "") : code;
@@ -369,36 +464,93 @@ static void note_location(const struct transfer *t, bool may_follow)
     }
 }
 
-/* Runs the transfer through the multi interface, which allows checking the stop flag often. */
-static CURLcode perform(const struct transfer *t)
+struct abandoned {
+    CURLM *multi;
+    CURL *easy;
+};
+
+static void *end_abandoned(void *arg)
 {
+    struct abandoned *a = arg;
+
+    (void)kl_curl->multi_remove_handle(a->multi, a->easy);
+    kl_curl->easy_cleanup(a->easy);
+    (void)kl_curl->multi_cleanup(a->multi);
+    kl_free(a);
+    return NULL;
+}
+
+/* Before 7.87, libcurl waits for a hanging DNS lookup when a transfer ends. This leaves the wait
+ * and both handles to a new thread. If it returns false, the caller keeps them. */
+static bool abandon(struct transfer *t, CURLM *multi)
+{
+    struct abandoned *a = kl_malloc(sizeof *a);
+    pthread_t thread;
+
+    if (a == NULL) {
+        return false;
+    }
+    *a = (struct abandoned){multi, t->easy};
+    /* Nothing has been sent or received, so libcurl uses no other memory of the caller. */
+    (void)kl_curl->easy_setopt(t->easy, CURLOPT_ERRORBUFFER, (char *)NULL);
+    if (!kl_os_thread_start(&thread, end_abandoned, a)) {
+        kl_free(a);
+        return false;
+    }
+    (void)pthread_detach(thread);
+    t->easy = NULL;
+    return true;
+}
+
+/* Runs the transfer until it ends, the deadline passes or the stop flag is set. */
+static CURLcode run(const struct transfer *t, CURLM *multi)
+{
+    const uint64_t deadline_ms = kl_os_monotonic_us() / 1000 + t->request->timeout_ms;
     const atomic_bool *stop = t->request->stop;
-    CURLM *own = t->request->session == NULL ? kl_curl->multi_init() : NULL;
-    CURLM *multi = t->request->session == NULL ? own : t->request->session->multi;
-    CURLcode code = CURLE_OUT_OF_MEMORY;
     int running = 1;
 
-    if (multi == NULL || kl_curl->multi_add_handle(multi, t->easy) != CURLM_OK) {
-        (void)kl_curl->multi_cleanup(own);
-        return code;
-    }
     while (kl_curl->multi_perform(multi, &running) == CURLM_OK) {
+        const uint64_t now_ms = kl_os_monotonic_us() / 1000;
+        const uint64_t left_ms = now_ms < deadline_ms ? deadline_ms - now_ms : 0;
+
         if (running == 0) {
             const CURLMsg *message = kl_curl->multi_info_read(multi, &running);
 
-            code = message == NULL ? code : message->data.result;
-            break;
+            return message == NULL ? CURLE_OUT_OF_MEMORY : message->data.result;
         }
         if (stop != NULL && atomic_load(stop)) {
-            code = CURLE_ABORTED_BY_CALLBACK;
+            return CURLE_ABORTED_BY_CALLBACK;
+        }
+        if (kl_curl->multi_poll(multi, NULL, 0, left_ms < POLL_MS ? (int)left_ms : POLL_MS, NULL) !=
+            CURLM_OK) {
             break;
         }
-        if (kl_curl->multi_poll(multi, NULL, 0, POLL_MS, NULL) != CURLM_OK) {
-            break;
+        if (kl_os_monotonic_us() / 1000 > deadline_ms) {
+            return CURLE_OPERATION_TIMEDOUT;
         }
     }
-    (void)kl_curl->multi_remove_handle(multi, t->easy);
-    (void)kl_curl->multi_cleanup(own);
+    return CURLE_OUT_OF_MEMORY;
+}
+
+/* Uses the multi interface, which allows checking the stop flag often. It may set t->easy to NULL. */
+static CURLcode perform(struct transfer *t)
+{
+    struct kl_fetch_session own = {NULL};
+    struct kl_fetch_session *session = t->request->session == NULL ? &own : t->request->session;
+    const bool waits_for_dns = kl_curl->easy_setopt(t->easy, CURLOPT_QUICK_EXIT, 1L) != CURLE_OK;
+    CURLcode code = CURLE_OUT_OF_MEMORY;
+
+    session->multi = session->multi == NULL ? kl_curl->multi_init() : session->multi;
+    if (session->multi != NULL && kl_curl->multi_add_handle(session->multi, t->easy) == CURLM_OK) {
+        code = run(t, session->multi);
+        if ((code == CURLE_OPERATION_TIMEDOUT || code == CURLE_ABORTED_BY_CALLBACK) &&
+            waits_for_dns && t->looking_up && abandon(t, session->multi)) {
+            session->multi = NULL;
+        } else {
+            (void)kl_curl->multi_remove_handle(session->multi, t->easy);
+        }
+    }
+    (void)kl_curl->multi_cleanup(own.multi);
     return code;
 }
 
@@ -426,7 +578,8 @@ static enum kl_status explain(struct transfer *t, CURLcode code, char *why, size
                        t->request->timeout_ms);
         return KL_TIMEOUT;
     case CURLE_SSL_CACERT_BADFILE:
-        (void)snprintf(why, why_len, "the CA certificates cannot be read (%s)", detail);
+        (void)snprintf(why, why_len, "the CA certificates cannot be read (%s)",
+                       has_own_ca(t->request) ? "they are not certificates in PEM" : detail);
         return KL_INVALID_ARGUMENT;
     case CURLE_SSL_CERTPROBLEM:
         (void)snprintf(why, why_len, "the client certificate or its key cannot be used (%s)",
@@ -471,6 +624,8 @@ enum kl_status kl_fetch(const struct kl_fetch *request, unsigned *http_status, s
         code = set_options(&t, url.loopback || url.plain);
         code = code == CURLE_OK ? set_route(&t, &url) : code;
         code = code == CURLE_OK ? perform(&t) : code;
+    }
+    if (t.easy != NULL) {
         (void)kl_curl->easy_getinfo(t.easy, CURLINFO_RESPONSE_CODE, &status);
         (void)kl_curl->easy_getinfo(t.easy, CURLINFO_RETRY_AFTER, &retry_after);
     }
@@ -485,6 +640,7 @@ enum kl_status kl_fetch(const struct kl_fetch *request, unsigned *http_status, s
     kl_curl->easy_cleanup(t.easy);
     kl_curl->slist_free_all(t.headers);
     kl_curl->slist_free_all(t.connect_to);
+    kl_curl->slist_free_all(t.resolve);
     ERR_clear_error();
     if (st != KL_OK) {
         kl_buf_wipe(body);

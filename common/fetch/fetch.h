@@ -3,7 +3,8 @@
  * verified, redirects are never followed, and every request has a deadline and a size limit.
  * Requests use the proxy in the environment variable https_proxy, except for loopback addresses and
  * the hosts in no_proxy. The proxy only relays the TLS connection. A request must opt in to plain
- * HTTP, which never uses a proxy. All functions are thread-safe.
+ * HTTP, which never uses a proxy. TLS has version 1.2 or later, within the limits of openssl.cnf.
+ * All functions are thread-safe.
  */
 #ifndef KL_FETCH_H
 #define KL_FETCH_H

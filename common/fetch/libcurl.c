@@ -5,12 +5,15 @@
 #include "common/fetch/fetch.h"
 
 #include <dlfcn.h>
+#include <openssl/macros.h>
 #include <pthread.h>
 #include <stdalign.h>
 #include <stdio.h>
 #include <string.h>
 
-enum { BLOCK_HEAD = alignof(max_align_t), VERSION_MIN = CURL_VERSION_BITS(7, 87, 0) };
+#define MAJOR OPENSSL_MSTR(OPENSSL_VERSION_MAJOR)
+
+enum { BLOCK_HEAD = alignof(max_align_t), VERSION_MIN = CURL_VERSION_BITS(7, 76, 0) };
 
 static struct {
     pthread_mutex_t lock;
@@ -79,6 +82,18 @@ static char *block_strdup(const char *text)
 
 /* ---- loading ---- */
 
+/* Returns NULL, or why this libcurl is unusable. fetch.c passes libcurl's TLS contexts to our
+ * OpenSSL, so both must be the same library. */
+static const char *check_version(const curl_version_info_data *info)
+{
+    if (info->version_num < VERSION_MIN) {
+        return "it is too old";
+    }
+    return info->ssl_version == NULL || strstr(info->ssl_version, "OpenSSL/" MAJOR ".") == NULL
+               ? "it is not built with OpenSSL " MAJOR
+               : NULL;
+}
+
 /* Returns NULL, or the cause of the failure. The library is never unloaded. */
 static const char *load(void)
 {
@@ -89,10 +104,11 @@ static const char *load(void)
     } symbols[] = {KL_CURL_FUNCTIONS(SYMBOL)};
 #undef SYMBOL
     void *library = dlopen("libcurl.so.4", RTLD_NOW | RTLD_LOCAL);
+    const curl_version_info_data *info;
+    const char *cause;
 
     if (library == NULL) {
-        const char *cause = dlerror();
-
+        cause = dlerror();
         return cause == NULL ? "the cause is unknown" : cause;
     }
     for (size_t i = 0; i < sizeof symbols / sizeof symbols[0]; i++) {
@@ -108,8 +124,10 @@ static const char *load(void)
                                  block_strdup, block_calloc) != CURLE_OK) {
         return "its initialisation failed";
     }
-    return kl_curl->version_info(CURLVERSION_NOW)->version_num < VERSION_MIN ? "it is too old"
-                                                                             : NULL;
+    info = kl_curl->version_info(CURLVERSION_NOW); /* In 7.76, this is not thread-safe. */
+    cause = check_version(info);
+    libcurl.functions.ca_file = cause == NULL ? info->cainfo : NULL;
+    return cause;
 }
 
 bool kl_fetch_load(char *why, size_t why_len)
@@ -121,7 +139,7 @@ bool kl_fetch_load(char *why, size_t why_len)
     libcurl.loaded = cause == NULL;
     (void)pthread_mutex_unlock(&libcurl.lock);
     if (cause != NULL && why != NULL) {
-        (void)snprintf(why, why_len, "cannot load libcurl (%.120s); install libcurl 7.87 or later",
+        (void)snprintf(why, why_len, "cannot load libcurl (%.120s); install libcurl 7.76 or later",
                        cause);
     }
     return cause == NULL;

@@ -5,7 +5,15 @@
 #ifndef KL_FETCH_LIBCURL_H
 #define KL_FETCH_LIBCURL_H
 
+/* CURLOPT_PROTOCOLS is deprecated, but libcurl 7.76 lacks its replacement. */
+#define CURL_DISABLE_DEPRECATION
 #include <curl/curl.h>
+
+#if !CURL_AT_LEAST_VERSION(7, 87, 0)
+/* The program may run with a newer libcurl than it was compiled with. */
+#define CURLOPT_CA_CACHE_TIMEOUT ((CURLoption)(CURLOPTTYPE_LONG + 321))
+#define CURLOPT_QUICK_EXIT       ((CURLoption)(CURLOPTTYPE_LONG + 322))
+#endif
 
 /* clang-format off */
 #define KL_CURL_FUNCTIONS(X) \
@@ -19,6 +27,7 @@ struct kl_curl {
 #define KL_CURL_MEMBER(name) __typeof__ (&curl_##name)(name);
     KL_CURL_FUNCTIONS(KL_CURL_MEMBER)
 #undef KL_CURL_MEMBER
+    const char *ca_file; /* The system's CA file, or NULL if libcurl was built without one. */
 };
 
 /* The functions of libcurl. They may be called once kl_fetch_load() has succeeded. */

@@ -22,7 +22,7 @@ BEGIN {
     # These files compare the wall clock with dates, and never measure an interval with it.
     reads_dates = "^(server/runtime/clock|client/cli/(util/times|agent/pid_file)|client/lib/access/(files|renewal))\\.c$"
     ban("clock_gettime|kl_os_monotonic_us|uv_hrtime", product,
-        "^server/runtime/clock\\.c$|^client/|^common/(net|os)/",
+        "^server/runtime/clock\\.c$|^client/|^common/(fetch|net|os)/",
         "the server reads clocks through struct kl_clock only")
     # Who makes keys with OpenSSL draws all that belongs to them where it does.
     ban("RAND_bytes|RAND_priv_bytes|getrandom|getentropy|kl_os_random", product,

@@ -13,7 +13,7 @@ BEGIN {
     sub(/\|arpa/, "", no_io_but_inet) # inet_pton() and inet_ntop() only convert text
     row("common", "", no_io_but_inet)
     row("common/archive", "common/* common/os/*", no_net)
-    row("common/fetch", "common/*", "-^(uv|raft)\\.h$|^(leveldb|nng|raft)/")
+    row("common/fetch", "common/* common/os/*", "-^(uv|raft)\\.h$|^(leveldb|nng|raft)/")
     row("common/fs", "", no_net)
     row("common/http", "common/* common/os/*", "-^(uv|raft)\\.h$|^(leveldb|nng|raft|openssl)/")
     row("common/os", "common/bytes.h", no_net)
