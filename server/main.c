@@ -12,6 +12,7 @@
 #include "server/crypto/private.h"
 #include "server/crypto/x509/ca.h"
 #include "server/node/checks/start.h"
+#include "server/node/checks/system.h"
 #include "server/node/datadir.h"
 #include "server/node/dev.h"
 #include "server/node/join.h"
@@ -726,6 +727,19 @@ static int run_dev(struct arguments *a)
     return with_config(a, path);
 }
 
+static int run_configured(struct arguments *a)
+{
+    char err[ERR_LEN];
+
+    if (!a->dev && a->config == NULL) {
+        return fail(KL_EXIT_USAGE, "--config FILE or --dev is needed\nTry 'kluisd --help'.");
+    }
+    if (!a->init && !a->join && !a->make_hsm_keys && kl_system_check(err, sizeof err) != KL_OK) {
+        return fail(KL_EXIT_CONFIG, err);
+    }
+    return a->dev ? run_dev(a) : with_config(a, a->config);
+}
+
 static int modes(const struct arguments *a)
 {
     return a->init + a->join + a->check + a->dev + a->make_hsm_keys + (a->make_ca != NULL) +
@@ -815,11 +829,5 @@ int main(int argc, char **argv)
     if (a.reload != 0) {
         return kl_reload_main((pid_t)a.reload);
     }
-    if (a.dev) {
-        return run_dev(&a);
-    }
-    if (a.config == NULL) {
-        return fail(KL_EXIT_USAGE, "--config FILE or --dev is needed\nTry 'kluisd --help'.");
-    }
-    return with_config(&a, a.config);
+    return run_configured(&a);
 }

@@ -3,7 +3,7 @@ kluis_library(kl_node
   node_audit.c node_calls.c node_clock.c node_groups.c node_hsm.c node_keys.c node_peers.c node_topology.c node_view.c proxies.c
   node_tasks.c redeemer.c regions.c
   cluster_file.c join.c join_member.c later_recovery.c recoveries.c reload.c temporary.c
-  checks/command.c checks/conditions.c checks/findings.c checks/self_check.c checks/start.c
+  checks/command.c checks/conditions.c checks/findings.c checks/self_check.c checks/start.c checks/system.c
   metrics/disk_scan.c metrics/group_metrics.c metrics/health.c metrics/monitor.c metrics/node_metrics.c
   metrics/expiry_count.c metrics/expiry_scan.c metrics/problems.c
   tasks/backup_age.c tasks/backup_review.c tasks/disk_share.c

@@ -331,10 +331,14 @@ static enum kl_status take_lock(const char *dir, int *fd, char *err, size_t err_
         return KL_IO;
     }
     if (flock(*fd, LOCK_EX | LOCK_NB) != 0) {
-        say(err, err_len, dir, "another kluisd uses this data directory");
+        const bool held = errno == EWOULDBLOCK;
+
+        say(err, err_len, dir,
+            held ? "another kluisd uses this data directory"
+                 : "the data directory cannot be locked; use a file system that supports flock");
         (void)close(*fd);
         *fd = -1;
-        return KL_EXHAUSTED;
+        return held ? KL_EXHAUSTED : KL_IO;
     }
     return KL_OK;
 }

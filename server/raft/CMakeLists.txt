@@ -17,6 +17,6 @@ target_link_libraries(kl_raft
   PUBLIC kl_os kl_core kl_store kl_peers kl_runtime ${RAFT_ARCHIVE} PkgConfig::UV ${LZ4_LIBRARY}
          OpenSSL::Crypto)
 target_link_options(kl_raft
-  INTERFACE LINKER:--wrap=UvOsFallocate LINKER:--wrap=UvOsIoDestroy
+  INTERFACE LINKER:--wrap=UvOsFallocate LINKER:--wrap=UvOsIoSetup LINKER:--wrap=UvOsIoDestroy
             LINKER:--wrap=byteCrc32 LINKER:--undefined=__wrap_UvOsFallocate
             LINKER:--undefined=__wrap_byteCrc32)

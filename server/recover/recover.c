@@ -6,6 +6,7 @@
 #include "common/os/datetime.h"
 #include "server/core/core.h"
 #include "server/core/entry.h"
+#include "server/node/checks/system.h"
 #include "server/node/datadir.h"
 #include "server/node/node.h"
 #include "server/node/recoveries.h"
@@ -819,6 +820,9 @@ int kl_recover_main(int argc, char **argv)
     }
     r->data.lock_fd = -1;
     code = take_options(r, argc, argv);
+    if (code < 0 && kl_system_check(r->err, sizeof r->err) != KL_OK) {
+        code = fail(KL_EXIT_CONFIG, r->err);
+    }
     if (code < 0) {
         code = open_all(r);
     }

@@ -10,6 +10,7 @@
 #include "server/core/level.h"
 #include "server/core/records/feed.h"
 #include "server/core/records/store_keys.h"
+#include "server/node/checks/system.h"
 #include "server/node/cluster_file.h"
 #include "server/node/datadir.h"
 #include "server/node/exit_codes.h"
@@ -798,6 +799,9 @@ int kl_restore_main(int argc, char **argv)
     r->data.lock_fd = -1;
     r->source.cluster_option = "--cluster";
     code = take_options(r, argc, argv);
+    if (code < 0 && !r->check && kl_system_check(r->err, sizeof r->err) != KL_OK) {
+        code = fail(KL_EXIT_CONFIG, r->err);
+    }
     if (code < 0) {
         r->config = kl_calloc(1, sizeof *r->config);
         code =

@@ -1,8 +1,9 @@
-/* Replaces libraft's segment allocation and AIO teardown; files.h explains why. */
+/* Replaces libraft's segment allocation and AIO contexts; files.h explains why. */
 #include "server/raft/log/files.h"
 
 #include "common/alloc.h"
 #include "server/runtime/clock.h"
+#include "server/runtime/log.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -21,8 +22,10 @@ enum { BLOCK = 4096, PIECE = 256 << 10, FILL_US = 100000 };
 /* libraft's original functions and their replacements, under the names that the linker's --wrap
  * uses. */
 int real_fallocate(int fd, off_t offset, off_t len) __asm__("__real_UvOsFallocate");
+int real_io_setup(unsigned events, aio_context_t *context) __asm__("__real_UvOsIoSetup");
 int real_io_destroy(aio_context_t context) __asm__("__real_UvOsIoDestroy");
 int log_fallocate(int fd, off_t offset, off_t len) __asm__("__wrap_UvOsFallocate");
+int log_io_setup(unsigned events, aio_context_t *context) __asm__("__wrap_UvOsIoSetup");
 int log_io_destroy(aio_context_t context) __asm__("__wrap_UvOsIoDestroy");
 
 /* ---- zero-filling segments ---- */
@@ -95,6 +98,19 @@ int log_fallocate(int fd, off_t offset, off_t len)
 }
 
 /* ---- AIO contexts ---- */
+
+/* libraft's own error does not say which limit was reached. */
+int log_io_setup(unsigned events, aio_context_t *context)
+{
+    const int rc = real_io_setup(events, context);
+
+    if (rc == -EAGAIN) {
+        kl_log(KL_LOG_ERROR, "raft",
+               "cannot write the Raft log, because io_setup has reached the machine's limit on "
+               "asynchronous I/O; raise fs.aio-max-nr with sysctl");
+    }
+    return rc;
+}
 
 static _Thread_local struct kl_pool *contexts_pool;
 

@@ -1,7 +1,7 @@
 /*
- * Replaces two of libraft's file operations so that log appends do not stall. libraft is linked
- * statically, and the linker redirects only its calls of UvOsFallocate() and UvOsIoDestroy() to
- * files.c (--wrap in server/raft/CMakeLists.txt).
+ * Replaces some of libraft's file operations, mainly so that log appends do not stall. libraft is
+ * linked statically, and the linker redirects only its calls of UvOsFallocate(), UvOsIoSetup() and
+ * UvOsIoDestroy() to files.c (--wrap in server/raft/CMakeLists.txt).
  *
  * Segments are filled with zeros. libraft preallocates each segment and appends with non-blocking
  * direct writes (RWF_NOWAIT). A file system that must convert preallocated blocks during such a
