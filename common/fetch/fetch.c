@@ -230,7 +230,9 @@ static CURLcode on_tls_context(CURL *easy, void *context, void *arg)
 
     (void)easy;
     t->looking_up = false; /* With a SOCKS proxy, a lookup can follow the last socket. */
-    (void)SSL_CTX_set_options(context, SSL_OP_CLEANSE_PLAINTEXT);
+    /* Some servers end a response by closing without a TLS alert, which only some versions of
+     * libcurl accept. All of them detect a body that is shorter than announced. */
+    (void)SSL_CTX_set_options(context, SSL_OP_CLEANSE_PLAINTEXT | SSL_OP_IGNORE_UNEXPECTED_EOF);
     /* libcurl would write the session keys to the file that SSLKEYLOGFILE names. */
     SSL_CTX_set_keylog_callback(context, NULL);
     if (!restore_versions(context) ||
@@ -414,12 +416,13 @@ static CURLcode set_server_name(struct transfer *t, const char *origin)
                             : code;
 }
 
-/* Callers trust "localhost" to be this machine, but libcurl 7.76 would ask the resolver. */
+/* "localhost" and the names below it are this machine, but libcurl 7.76 would ask the resolver. */
 static CURLcode pin_localhost(struct transfer *t, const char *origin)
 {
     char text[KL_ORIGIN_LEN + 32];
 
-    if (strncmp(origin, "localhost:", strlen("localhost:")) != 0) {
+    if (strncmp(origin, "localhost:", strlen("localhost:")) != 0 &&
+        strstr(origin, ".localhost:") == NULL) {
         return CURLE_OK;
     }
     (void)snprintf(text, sizeof text, "%s:127.0.0.1,[::1]", origin);

@@ -20,6 +20,7 @@ static struct {
     int listener;
     pthread_t acceptor, threads[CONNECTIONS_MAX];
     atomic_uint connections, requests;
+    _Atomic(const char *) last_response; /* If set, the server sends this and disconnects. */
     char url[64], ca[PEM_LEN], other_ca[PEM_LEN];
 } server;
 
@@ -67,7 +68,13 @@ static void *answer(void *ssl)
     char request[4096];
 
     while (SSL_read(ssl, request, sizeof request) > 0) {
+        const char *last = server.last_response;
+
         server.requests++;
+        if (last != NULL) {
+            (void)SSL_write(ssl, last, (int)strlen(last));
+            break;
+        }
         (void)SSL_write(ssl, response, sizeof response - 1);
     }
     (void)close(SSL_get_fd(ssl));
@@ -178,6 +185,31 @@ TEST(fetch, does_not_trust_the_cas_of_a_request_for_its_proxy)
         KL_OK);
     stop_server();
     CHECK_EQ(server.requests, 0);
+}
+
+TEST(fetch, accepts_a_close_without_a_tls_alert_unless_the_body_is_short)
+{
+    start_server("MinProtocol = TLSv1.2");
+    server.last_response = "HTTP/1.0 200 OK\r\n\r\n{}";
+    CHECK_OK(get(server.ca, NULL));
+    server.last_response = "HTTP/1.0 200 OK\r\nContent-Length: 3\r\n\r\n{}";
+    CHECK_STATUS(get(server.ca, NULL), KL_UNAVAILABLE);
+    stop_server();
+}
+
+TEST(fetch, does_not_ask_the_resolver_for_names_below_localhost)
+{
+    char url[80];
+    const struct kl_fetch request = {
+        .url = url, .ca = server.ca, .timeout_ms = LONG_MS, .route.server_name = "localhost"};
+
+    CHECK_EQ(setenv("no_proxy", "*", 1), 0);
+    start_server("MinProtocol = TLSv1.2");
+    (void)snprintf(url, sizeof url, "https://a.%s", server.url + strlen("https://"));
+    CHECK_OK(send_request(&request));
+    (void)snprintf(url, sizeof url, "https://a%s", server.url + strlen("https://"));
+    CHECK_STATUS(send_request(&request), KL_UNAVAILABLE);
+    stop_server();
 }
 
 TEST(fetch, narrows_the_policy_of_the_machine_and_never_widens_it)
