@@ -5,13 +5,11 @@
 #include "common/fetch/fetch.h"
 
 #include <dlfcn.h>
-#include <openssl/macros.h>
+#include <openssl/crypto.h>
 #include <pthread.h>
 #include <stdalign.h>
 #include <stdio.h>
 #include <string.h>
-
-#define MAJOR OPENSSL_MSTR(OPENSSL_VERSION_MAJOR)
 
 enum { BLOCK_HEAD = alignof(max_align_t), VERSION_MIN = CURL_VERSION_BITS(7, 76, 0) };
 
@@ -86,11 +84,14 @@ static char *block_strdup(const char *text)
  * OpenSSL, so both must be the same library. */
 static const char *check_version(const curl_version_info_data *info)
 {
+    char ours[32];
+
     if (info->version_num < VERSION_MIN) {
         return "it is too old";
     }
-    return info->ssl_version == NULL || strstr(info->ssl_version, "OpenSSL/" MAJOR ".") == NULL
-               ? "it is not built with OpenSSL " MAJOR
+    (void)snprintf(ours, sizeof ours, "OpenSSL/%u.", OPENSSL_version_major());
+    return info->ssl_version == NULL || strstr(info->ssl_version, ours) == NULL
+               ? "it is not built with the same major version of OpenSSL as kluis"
                : NULL;
 }
 

@@ -205,9 +205,9 @@ TEST(fetch, does_not_ask_the_resolver_for_names_below_localhost)
 
     CHECK_EQ(setenv("no_proxy", "*", 1), 0);
     start_server("MinProtocol = TLSv1.2");
-    (void)snprintf(url, sizeof url, "https://a.%s", server.url + strlen("https://"));
+    (void)snprintf(url, sizeof url, "https://a.%.32s", server.url + strlen("https://"));
     CHECK_OK(send_request(&request));
-    (void)snprintf(url, sizeof url, "https://a%s", server.url + strlen("https://"));
+    (void)snprintf(url, sizeof url, "https://a%.32s", server.url + strlen("https://"));
     CHECK_STATUS(send_request(&request), KL_UNAVAILABLE);
     stop_server();
 }
