@@ -1,6 +1,6 @@
 # Builds the drills, which inject faults into a loaded cluster of two regions and a witness.
 pkg_check_modules(JANSSON REQUIRED IMPORTED_TARGET jansson)
-pkg_check_modules(CURL REQUIRED IMPORTED_TARGET libcurl>=7.87)
+pkg_check_modules(CURL REQUIRED IMPORTED_TARGET libcurl>=7.76)
 
 kluis_program(kluis-link link.c)
 target_link_libraries(kluis-link PRIVATE kl_common)
