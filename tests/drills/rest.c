@@ -9,6 +9,7 @@
 #include <jansson.h>
 #include <stdatomic.h>
 #include <string.h>
+#include <strings.h>
 #include <unistd.h>
 
 enum {
@@ -34,6 +35,7 @@ struct rest {
     char token[TOKEN_LEN];      /* Empty until the client has logged in. */
     char response[RESPONSE_LEN];
     size_t response_len;
+    bool emergency; /* The response has the header of an emergency read. */
 };
 
 struct request {
@@ -82,6 +84,15 @@ static size_t receive(char *bytes, size_t size, size_t n, void *arg)
     return size * n;
 }
 
+static size_t receive_header(char *line, size_t size, size_t n, void *arg)
+{
+    static const char name[] = "x-kluis-emergency-age-ms:";
+    struct rest *r = arg;
+
+    r->emergency |= size * n >= strlen(name) && strncasecmp(line, name, strlen(name)) == 0;
+    return size * n;
+}
+
 /* Sends the request once. Returns the HTTP status, or 0 if no response arrived in time. */
 static long attempt(struct rest *r, const struct request *q, long timeout_ms)
 {
@@ -96,6 +107,7 @@ static long attempt(struct rest *r, const struct request *q, long timeout_ms)
         return 0;
     }
     r->response_len = 0;
+    r->emergency = false;
     curl_easy_reset(r->curl);
     (void)curl_easy_setopt(r->curl, CURLOPT_URL, q->url);
     (void)curl_easy_setopt(r->curl, CURLOPT_CUSTOMREQUEST, q->method);
@@ -114,6 +126,8 @@ static long attempt(struct rest *r, const struct request *q, long timeout_ms)
     (void)curl_easy_setopt(r->curl, CURLOPT_TIMEOUT_MS, timeout_ms);
     (void)curl_easy_setopt(r->curl, CURLOPT_WRITEFUNCTION, receive);
     (void)curl_easy_setopt(r->curl, CURLOPT_WRITEDATA, r);
+    (void)curl_easy_setopt(r->curl, CURLOPT_HEADERFUNCTION, receive_header);
+    (void)curl_easy_setopt(r->curl, CURLOPT_HEADERDATA, r);
     if (curl_easy_perform(r->curl) == CURLE_OK) {
         (void)curl_easy_getinfo(r->curl, CURLINFO_RESPONSE_CODE, &status);
     }
@@ -282,10 +296,8 @@ static enum kluis_status read_answer(struct rest *r, long status, const struct w
     json_t *body = json_loadb(r->response, r->response_len, 0, NULL);
     const enum kluis_status st = status_of(status, body);
     const char *version = strrchr(text_of(body, "id"), '/');
-    struct curl_header *age = NULL;
 
-    out->emergency = curl_easy_header(r->curl, "x-kluis-emergency-age-ms", 0, CURLH_HEADER, -1,
-                                      &age) == CURLHE_OK;
+    out->emergency = r->emergency;
     if (st == KLUIS_OK && version != NULL) {
         (void)snprintf(out->version, sizeof out->version, "%s", version + 1);
     }
