@@ -12,6 +12,7 @@
 #include <openssl/err.h>
 #include <openssl/sha.h>
 #include <openssl/ssl.h>
+#include <signal.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -118,6 +119,22 @@ enum kl_status kl_form_add(struct kl_buf *form, const char *name, const char *va
 
 /* ---- requests ---- */
 
+/* Some versions of libcurl let a write to a closed connection raise SIGPIPE. Call this with true
+ * before libcurl may write, and with false afterwards. */
+static void suppress_sigpipe(bool begin, sigset_t *before)
+{
+    sigset_t only;
+
+    (void)sigemptyset(&only);
+    (void)sigaddset(&only, SIGPIPE);
+    if (begin) {
+        (void)pthread_sigmask(SIG_BLOCK, &only, before);
+    } else if (sigismember(before, SIGPIPE) == 0) {
+        (void)sigtimedwait(&only, NULL, &(struct timespec){0});
+        (void)pthread_sigmask(SIG_UNBLOCK, &only, NULL);
+    }
+}
+
 /* libcurl keeps its cache of connections in the multi handle. */
 struct kl_fetch_session {
     CURLM *multi; /* NULL until a request needs it. */
@@ -131,7 +148,11 @@ struct kl_fetch_session *kl_fetch_session_new(void)
 void kl_fetch_session_free(struct kl_fetch_session *session)
 {
     if (session != NULL) {
+        sigset_t mask;
+
+        suppress_sigpipe(true, &mask);
         (void)kl_curl->multi_cleanup(session->multi);
+        suppress_sigpipe(false, &mask);
         kl_free(session);
     }
 }
@@ -211,7 +232,9 @@ static CURLcode trust_only(SSL_CTX *context, const char *ca)
         found = found || certificate != NULL;
         stored = certificate == NULL || X509_STORE_add_cert(store, certificate) == 1;
     }
-    stored = stored && SSL_CTX_set1_verify_cert_store(context, store) == 1;
+    /* The CAs also complete the chain of a client certificate. */
+    stored = stored && SSL_CTX_set1_verify_cert_store(context, store) == 1 &&
+             SSL_CTX_set1_chain_cert_store(context, store) == 1;
     X509_STORE_free(store);
     sk_X509_INFO_pop_free(parsed, X509_INFO_free);
     BIO_free(text);
@@ -230,9 +253,7 @@ static CURLcode on_tls_context(CURL *easy, void *context, void *arg)
 
     (void)easy;
     t->looking_up = false; /* With a SOCKS proxy, a lookup can follow the last socket. */
-    /* Some servers end a response by closing without a TLS alert, which only some versions of
-     * libcurl accept. All of them detect a body that is shorter than announced. */
-    (void)SSL_CTX_set_options(context, SSL_OP_CLEANSE_PLAINTEXT | SSL_OP_IGNORE_UNEXPECTED_EOF);
+    (void)SSL_CTX_set_options(context, SSL_OP_CLEANSE_PLAINTEXT);
     /* libcurl would write the session keys to the file that SSLKEYLOGFILE names. */
     SSL_CTX_set_keylog_callback(context, NULL);
     if (!restore_versions(context) ||
@@ -542,7 +563,9 @@ static CURLcode perform(struct transfer *t)
     struct kl_fetch_session *session = t->request->session == NULL ? &own : t->request->session;
     const bool waits_for_dns = kl_curl->easy_setopt(t->easy, CURLOPT_QUICK_EXIT, 1L) != CURLE_OK;
     CURLcode code = CURLE_OUT_OF_MEMORY;
+    sigset_t mask;
 
+    suppress_sigpipe(true, &mask);
     session->multi = session->multi == NULL ? kl_curl->multi_init() : session->multi;
     if (session->multi != NULL && kl_curl->multi_add_handle(session->multi, t->easy) == CURLM_OK) {
         code = run(t, session->multi);
@@ -554,6 +577,7 @@ static CURLcode perform(struct transfer *t)
         }
     }
     (void)kl_curl->multi_cleanup(own.multi);
+    suppress_sigpipe(false, &mask);
     return code;
 }
 

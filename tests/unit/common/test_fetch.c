@@ -20,6 +20,7 @@ static struct {
     int listener;
     pthread_t acceptor, threads[CONNECTIONS_MAX];
     atomic_uint connections, requests;
+    atomic_int client_certificates;
     _Atomic(const char *) last_response; /* If set, the server sends this and disconnects. */
     char url[64], ca[PEM_LEN], other_ca[PEM_LEN];
 } server;
@@ -187,11 +188,69 @@ TEST(fetch, does_not_trust_the_cas_of_a_request_for_its_proxy)
     CHECK_EQ(server.requests, 0);
 }
 
-TEST(fetch, accepts_a_close_without_a_tls_alert_unless_the_body_is_short)
+static int count_certificates(int verified, X509_STORE_CTX *chain)
+{
+    (void)verified;
+    server.client_certificates = sk_X509_num(X509_STORE_CTX_get0_untrusted(chain));
+    return 1;
+}
+
+TEST(fetch, completes_the_chain_of_a_client_certificate_with_its_cas)
+{
+    char leaf[PEM_LEN] = "";
+    char key[PEM_LEN] = "";
+    BIO *text = BIO_new(BIO_s_mem());
+    EVP_PKEY *ca_key;
+    X509 *x;
+
+    start_server("MinProtocol = TLSv1.2");
+    SSL_CTX_set_verify(server.context, SSL_VERIFY_PEER, count_certificates);
+    ca_key = SSL_CTX_get0_privatekey(server.context);
+    x = X509_dup(SSL_CTX_get0_certificate(server.context));
+    CHECK(X509_NAME_add_entry_by_txt(X509_get_subject_name(x), "O", MBSTRING_ASC,
+                                     (const uint8_t *)"client", -1, -1, 0));
+    CHECK(X509_sign(x, ca_key, EVP_sha256()) > 0 && PEM_write_bio_X509(text, x));
+    CHECK(BIO_read(text, leaf, PEM_LEN - 1) > 0);
+    CHECK(PEM_write_bio_PrivateKey(text, ca_key, NULL, NULL, 0, NULL, NULL));
+    CHECK(BIO_read(text, key, PEM_LEN - 1) > 0);
+    CHECK_OK(send_request(&(struct kl_fetch){.url = server.url,
+                                             .ca = server.ca,
+                                             .timeout_ms = LONG_MS,
+                                             .route = {.certificate = leaf, .key = key}}));
+    stop_server();
+    CHECK_EQ(server.client_certificates, 2);
+    BIO_free(text);
+    X509_free(x);
+}
+
+static __typeof__(&curl_multi_perform) real_perform;
+
+static CURLMcode perform_with_sigpipe(CURLM *multi, int *running)
+{
+    (void)raise(SIGPIPE);
+    return real_perform(multi, running);
+}
+
+TEST(fetch, survives_the_sigpipe_of_an_old_libcurl)
+{
+    struct kl_curl *functions = (struct kl_curl *)(uintptr_t)kl_curl;
+    sigset_t mask;
+
+    CHECK(kl_fetch_load(NULL, 0));
+    (void)signal(SIGPIPE, SIG_DFL);
+    real_perform = functions->multi_perform;
+    functions->multi_perform = perform_with_sigpipe;
+    CHECK_STATUS(send_request(&(struct kl_fetch){
+                     .url = "http://unknown.test", .allow_http = true, .timeout_ms = LONG_MS}),
+                 KL_UNAVAILABLE);
+    functions->multi_perform = real_perform;
+    CHECK_EQ(pthread_sigmask(SIG_BLOCK, NULL, &mask), 0);
+    CHECK_EQ(sigismember(&mask, SIGPIPE), 0);
+}
+
+TEST(fetch, refuses_a_body_that_is_shorter_than_announced)
 {
     start_server("MinProtocol = TLSv1.2");
-    server.last_response = "HTTP/1.0 200 OK\r\n\r\n{}";
-    CHECK_OK(get(server.ca, NULL));
     server.last_response = "HTTP/1.0 200 OK\r\nContent-Length: 3\r\n\r\n{}";
     CHECK_STATUS(get(server.ca, NULL), KL_UNAVAILABLE);
     stop_server();
