@@ -338,11 +338,18 @@ static int choose_protocol(SSL *ssl, const unsigned char **out, unsigned char *o
     return SSL_TLSEXT_ERR_OK;
 }
 
+static const char *no_context(void)
+{
+    return ERR_GET_REASON(ERR_peek_last_error()) == SSL_R_LIBRARY_HAS_NO_CIPHERS
+               ? "OpenSSL has no ciphers; check the providers in this machine's openssl.cnf"
+               : last_error();
+}
+
 static enum kl_status load(enum kl_tls_role role, const struct kl_tls_files *files, SSL_CTX **out,
                            char *err, size_t err_len)
 {
     SSL_CTX *ctx = context();
-    const char *why = ctx == NULL ? last_error() : narrow_policy(ctx, role == KL_TLS_WEB);
+    const char *why = ctx == NULL ? no_context() : narrow_policy(ctx, role == KL_TLS_WEB);
     enum kl_status st = KL_OK;
 
     if (why != NULL) {

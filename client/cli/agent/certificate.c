@@ -294,7 +294,8 @@ const char *kl_agent_certificate_render(struct kl_cli *cli, struct kl_agent_file
 
     if (parts.forbidden) {
         wrong = "this machine's FIPS policy forbids the algorithms of the secret's PKCS#12 file; "
-                "create a version with the content type application/x-pem-file";
+                "give the nodes the same policy, or create a version with the content type "
+                "application/x-pem-file";
     } else if (sk_X509_num(parts.chain) == 0) {
         wrong = "the secret holds no certificate in PEM or PKCS#12 format; check the name, and "
                 "that the certificate has been issued";
@@ -302,8 +303,12 @@ const char *kl_agent_certificate_render(struct kl_cli *cli, struct kl_agent_file
         wrong = "the certificate's key is not exportable; create a version whose policy has "
                 "\"exportable\": true, or write only the \"chain\"";
     } else if (has_leaf && !put_in_order(&parts) && parts.key != NULL) {
-        wrong = "the key belongs to none of the certificates in the secret; store the key "
-                "together with its certificate";
+        wrong =
+            kl_fips_only()
+                ? "the key belongs to none of the certificates in the secret, or this machine's "
+                  "FIPS policy forbids its curve"
+                : "the key belongs to none of the certificates in the secret; store the key "
+                  "together with its certificate";
     } else {
         file->content = file->source != KL_AGENT_PFX ? pem_of(cli, &parts, file->source)
                         : parts.pkcs12.len == 0

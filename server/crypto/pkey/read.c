@@ -338,7 +338,9 @@ enum kl_status kl_pkey_take_sound(EVP_PKEY *evp, struct kl_pkey **out, struct kl
     st = st == KL_OK ? kl_curve_allowed(key->part->curve, flaw) : st;
     if (st == KL_OK && !is_sound(key->evp)) {
         st = kl_flaw(flaw, KL_INVALID_ARGUMENT, "key",
-                     "the key is damaged: its numbers do not fit each other");
+                     kl_fips_only() ? "the key is damaged, or " KL_FIPS_FORBIDS
+                                      "it, as it does RSA exponents below 65537"
+                                    : "the key is damaged: its numbers do not fit each other");
     }
     if (st != KL_OK) {
         kl_pkey_free(key);

@@ -473,7 +473,8 @@ static enum kl_status read_both(struct kl_bytes file, const char *password, stru
 {
     uint32_t operations;
     enum kl_status st = kl_pkey_read(file, password, key, &operations, flaw);
-    const bool jwk = strcmp(flaw->field, "key") != 0 && strcmp(flaw->field, "password") != 0;
+    const bool jwk = strcmp(flaw->field, "key") != 0 && strcmp(flaw->field, "password") != 0 &&
+                     strcmp(flaw->field, "curve") != 0;
 
     if (st == KL_INVALID_ARGUMENT && (jwk || strcmp(flaw->limit, KL_NO_KEY) == 0)) {
         return kl_flaw(flaw, st, "file",

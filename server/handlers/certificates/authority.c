@@ -60,10 +60,8 @@ enum kl_status kl_ca_open(struct kl_call *call, const Kluis__Store__VaultRecord 
     const Kluis__Store__VersionMeta *meta = ca->version->meta;
     uint8_t *plain = NULL;
     size_t n = 0;
-    struct kl_flaw flaw;
-    enum kl_status st = meta->key == NULL ? KL_CORRUPT : KL_OK;
+    enum kl_status st = meta->key == NULL ? KL_CORRUPT : kl_call_curve_allowed(call, meta->key);
 
-    st = st == KL_OK ? kl_call_flaw(call, kl_curve_allowed(meta->key->curve, &flaw), &flaw) : st;
     st =
         st == KL_OK ? kl_object_open_private(call, vault, ca->object, ca->version, &plain, &n) : st;
     st = st == KL_OK ? kl_certificate_key(kl_bytes_of(plain, n), meta->key->type, &ca->key) : st;

@@ -147,9 +147,7 @@ enum kl_status kl_certificate_open_key(struct kl_call *call, const Kluis__Store_
 {
     uint8_t *plain = NULL;
     size_t n = 0;
-    struct kl_flaw flaw;
-    enum kl_status st =
-        kl_call_flaw(call, kl_curve_allowed(version->meta->key->curve, &flaw), &flaw);
+    enum kl_status st = kl_call_curve_allowed(call, version->meta->key);
 
     st = st == KL_OK ? kl_object_open_private(call, vault, object, version, &plain, &n) : st;
     if (st == KL_OK) {

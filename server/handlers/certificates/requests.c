@@ -102,12 +102,9 @@ static enum kl_status open_key(struct kl_call *call, const struct kl_item *item)
     enum kl_status st = n == 0 || value->key == NULL ? KL_CORRUPT : KL_NO_MEMORY;
 
     if (plain != NULL) {
-        struct kl_flaw flaw;
-
         st = kl_payload_open_at(call->keyring, &id, kl_pb_view(item->vault->wrapped_key),
                                 kl_pb_view(value->wrapped_key), kl_pb_view(value->sealed), plain);
-        st = st == KL_OK ? kl_call_flaw(call, kl_curve_allowed(value->key->curve, &flaw), &flaw)
-                         : st;
+        st = st == KL_OK ? kl_call_curve_allowed(call, value->key) : st;
         st = st == KL_OK
                  ? kl_pkey_unpack(kl_bytes_of(plain, n), value->key->type, &kl_key_call(call)->key)
                  : st;

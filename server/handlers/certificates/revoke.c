@@ -227,12 +227,14 @@ static enum kl_status read_revoked(struct kl_call *call, struct revocation *r)
 /* Fills in the entry from the named version, which a key of the authority must have signed. */
 static enum kl_status choose_by_name(struct kl_call *call, struct revocation *r)
 {
-    const enum kl_status st = read_revoked(call, r);
+    enum kl_status st = read_revoked(call, r);
 
     for (size_t i = 0; st == KL_OK && i < r->crls.keys_n; i++) {
         const struct kl_bytes der = kl_pb_view(r->version->meta->certificate);
+        const Kluis__Store__VersionMeta *ca = r->crls.keys[i].version->meta;
 
-        if (kl_crl_covers(kl_pb_view(r->crls.keys[i].version->meta->certificate), der)) {
+        st = kl_call_curve_allowed(call, ca->key);
+        if (st == KL_OK && kl_crl_covers(kl_pb_view(ca->certificate), der)) {
             r->revoked.lists = UINT32_C(1) << i;
             r->revoked.expires_s = r->version->meta->attributes->expires_s;
             return kl_crl_identify(der, r->revoked.entry.serial, &r->fingerprint);

@@ -131,6 +131,13 @@ enum kl_status kl_call_flaw(struct kl_call *call, enum kl_status status, const s
                : status;
 }
 
+enum kl_status kl_call_curve_allowed(struct kl_call *call, const Kluis__Store__KeyPart *key)
+{
+    struct kl_flaw flaw;
+
+    return kl_call_flaw(call, kl_curve_allowed(key->curve, &flaw), &flaw);
+}
+
 enum kl_status kl_field_key_type(struct kl_call *call, const char *type, uint32_t key_size,
                                  const char *curve, Kluis__Store__KeyPart *out)
 {
@@ -213,7 +220,7 @@ static bool is_awaited(void *arg)
 enum kl_status kl_call_new_key(struct kl_call *call, const Kluis__Store__KeyPart *wanted)
 {
     struct kl_key_call *k = kl_key_call(call);
-    enum kl_status st = k == NULL ? KL_NO_MEMORY : KL_OK;
+    enum kl_status st = k == NULL ? KL_NO_MEMORY : kl_call_curve_allowed(call, wanted);
 
     if (st == KL_OK && k->key == NULL) {
         st = kl_pkey_new(wanted, is_awaited, call, &k->key);

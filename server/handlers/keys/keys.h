@@ -26,6 +26,9 @@ struct kl_key_call *kl_key_call(struct kl_call *call);
  * from `flaw` into the call. */
 enum kl_status kl_call_flaw(struct kl_call *call, enum kl_status status,
                             const struct kl_flaw *flaw);
+/* Refuses the call if the machine's policy forbids the curve of `key`. */
+KL_MUST_USE enum kl_status kl_call_curve_allowed(struct kl_call *call,
+                                                 const Kluis__Store__KeyPart *key);
 
 /* Validates the requested key type, size and curve, and stores them in *out with defaults filled
  * in. */
