@@ -60,11 +60,13 @@ class Handler(http.server.BaseHTTPRequestHandler):
     do_POST = do_GET
 
     def reply(self, status, body=None, **headers):
+        """Announces the length, because Python closes without the TLS alert that some versions of libcurl demand."""
+        body = body if isinstance(body, bytes) else json.dumps(body).encode()
         self.send_response(status)
-        for name, value in headers.items():
+        for name, value in {"Content-Length": len(body), **headers}.items():
             self.send_header(name, value)
         self.end_headers()
-        self.wfile.write(body if isinstance(body, bytes) else json.dumps(body).encode())
+        self.wfile.write(body)
 
     def log_message(self, *_):
         pass
@@ -182,7 +184,7 @@ def kids(issuer):
 
 
 def trickle(handler):
-    handler.reply(200, b"{")
+    handler.reply(200, b"{", **{"Content-Length": 100000})
     for _ in range(PATIENCE_S * 5):
         time.sleep(0.2)
         handler.wfile.write(b" ")
