@@ -20,6 +20,7 @@ from supervise import STOP_SIGNALS
 
 LOGS = TOP / "build/logs"
 DISK_MIB = 10000
+CANNOT_INSTALL = 3  # An exit code of deploy/install.
 # Sanitizers end the test at the first finding; otherwise it would pass with a note in its log.
 # ThreadSanitizer's options are in tests/lib/tsan.c.
 SANITIZER_OPTIONS = {
@@ -82,10 +83,21 @@ def run_queue(jobs: list[Job], queue: Path, logs: Path) -> list[report.Result]:
     return [report.read_result(job, logs) for job in jobs]
 
 
+def packages(chosen: list[str]) -> str:
+    """Returns the use in deploy/packages that these suites need, besides build and run."""
+    return "test-base" if set(chosen) <= {*suites.TIERS[Tier.DEFAULT], "fuzz", "manual"} else "test"
+
+
+def use_container_if_needed(use: str) -> None:
+    """Replaces this process with deploy/container if a package is missing and cannot be installed."""
+    if subprocess.run(["deploy/install", "--check", "build", "run", use]).returncode == CANNOT_INSTALL:
+        signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores it, and the script would inherit that.
+        os.execv("deploy/container", ["deploy/container", "--with", use, "tests/run", *sys.argv[1:]])
+
+
 def preparation(chosen: list[str], tier: Tier) -> list[Job]:
     """Returns the jobs that must finish before the tests can be listed."""
-    packages = "test-base" if set(chosen) <= {*suites.TIERS[Tier.DEFAULT], "fuzz", "manual"} else "test"
-    install = Job("prepare.packages", ["deploy/install", "build", "run", packages], 1800)
+    install = Job("prepare.packages", ["deploy/install", "build", "run", packages(chosen)], 1800)
     # The default tier configures as deploy/demo does. Any other option would compile the product again.
     options = [] if tier == Tier.DEFAULT else ["-DKLUIS_WERROR=ON"]
     return [install, *(Job(f"prepare.{preset}", ["cmake", "--preset", preset, *options], 900, after=[install])
@@ -103,7 +115,9 @@ def seed_environment(tier: Tier) -> dict[str, str]:
 def main() -> int:
     start = time.monotonic() - int(os.environ.pop("KLUIS_ELAPSED_S", 0))
     chosen, tier = select(sys.argv[1:])
-    os.environ.update(seed_environment(tier))
+    seed = seed_environment(tier)
+    use_container_if_needed(packages(chosen))
+    os.environ.update(seed)
     for name, value in SANITIZER_OPTIONS.items():
         os.environ[name] = os.environ.get(name) or value
     LOGS.mkdir(parents=True, exist_ok=True)
