@@ -21,7 +21,7 @@ TIERS = {
     Tier.DEFAULT: "tidy unit integration sim cluster recorded drills".split(),
     Tier.FULL: "fuzz manual release clang lint threaded scale compat portal az".split(),
     Tier.SOAK: """optimised sanitized threaded-cluster sdks dotnet microsoft-names terraform sops sso regions
-        applications minio balancer packages kubernetes coverage long""".split(),
+        applications minio balancer packages portable setup fips seals kubernetes coverage long""".split(),
 }
 SUITES = [suite for suites in TIERS.values() for suite in suites]
 QUICK = "tidy unit integration fuzz sim".split()
@@ -64,7 +64,7 @@ FIXED_SEED = "1"
 SHARED_SLOWDOWN = 3
 
 # The feature levels of the earlier releases that each tier builds. No release ended at 6, 7, 8 or 9.
-LEVELS = {Tier.FULL: [1, 10, 14, 15, 17], Tier.SOAK: [1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 17]}
+LEVELS = {Tier.FULL: [1, 10, 14, 15, 17], Tier.SOAK: [1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 17, 18]}
 
 PRODUCT = ["proto/all", "common/all", "server/all", "client/all", "deploy/all"]
 # --full runs none of these programs, but checks that they can be built.
@@ -125,6 +125,10 @@ def soak_tier_scripts() -> Iterator[Job]:
     yield drill("balancer.drills", "brief link-cut-degraded disks-slow --balancer")
     yield script("minio.run", 1800, "tests/minio/run", alone=True)
     yield Job("packages.run", ["tests/packages/run"], 5400, alone=True)
+    yield Job("portable.run", ["tests/portable/run"], 7200, alone=True)
+    yield Job("setup.run", ["tests/setup/run"], 7200, alone=True)
+    yield script("fips.run", 3600, "tests/fips/run", alone=True)
+    yield script("seals.run", 3600, "tests/seals/run build/release", alone=True)
     first_seed = os.environ.get("KLUIS_SEED") or random.randrange(1, 2 ** 31)
     simulator = f"build/release/tests/sim/kluis-sim --jobs {CORES} --from {first_seed}"
     seeds, minutes = os.environ.get("KLUIS_SOAK_SEEDS") or 100000, os.environ.get("KLUIS_SOAK_MINUTES") or 30
