@@ -242,7 +242,7 @@ def changed_policy(cluster):
     messages = [refused(cluster, command, "reset the password", env)
                 for command, env in (login(cluster, "ann"), login(cluster, "bob"))]
     assert messages[0] == messages[1], "the message reveals which user exists"
-    reset = "principal update --name ann --password-file password"
+    reset = "principal update --id ann --password-file password"
     refused(cluster, reset, "needs level 19")
     until("the level to rise", lambda: cluster.succeeds("cluster upgrade"))
     cluster.kluis(reset)
