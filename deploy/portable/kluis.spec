@@ -107,6 +107,8 @@ fi
 %files
 %license licenses/*
 /usr/bin/*
+%exclude /usr/bin/kluisd
+%exclude /usr/bin/kluis-install-node
 %{units}/kluis-*
 /usr/share/bash-completion/completions/kluis
 /usr/share/fish/vendor_completions.d/kluis.fish
@@ -116,7 +118,8 @@ fi
 
 %files -n kluisd
 %license licenses/*
-/usr/sbin/*
+/usr/bin/kluisd
+/usr/bin/kluis-install-node
 %{units}/kluisd.service
 /usr/share/man/man8/*
 
