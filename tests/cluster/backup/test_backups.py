@@ -250,7 +250,7 @@ def service_command(c):
     os.mkdir("credentials")
     for name, file in re.findall(r"^LoadCredential=(.*):/etc/kluis/(.*)", unit, re.M):
         shutil.copy("ca/ca.crt" if file == "ca.crt" else file, f"credentials/{name}")
-    settings = re.search(r"^Environment=(.*)", unit, re.M)[1].replace("%d", "credentials")
+    settings = re.search(r"^Environment=(.*)", unit, re.M)[1].replace("/run/credentials/%n", "credentials")
     env = dict(word.split("=") for word in settings.split())
     env.update({name: value for name, value in login.items() if name.endswith("SAN_OPTIONS")
                 or name in ("KLUIS_ENDPOINT", "KLUIS_CLIENT_ID")}, STATE_DIRECTORY="kept", KEEP="2")
