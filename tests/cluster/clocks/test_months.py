@@ -92,13 +92,15 @@ class Months(ShiftedCluster):
     def schedule(self):
         return self.kluis("vault show --name team")["properties"]["backupSchedule"]
 
-    def await_backup(self):
-        """Waits until no backup is due. A backup under a wrong clock must not have postponed the next one."""
+    def await_backup(self, within_s=0):
+        """Waits until no backup is due within this time. A backup under a wrong clock must not postpone the next."""
         until("the scheduled backup",
-              lambda: 0 < seconds(self.schedule()["next"]) - time.time() < self.contents.every_s + SLACK_S,
+              lambda: within_s < seconds(self.schedule()["next"]) - time.time() < self.contents.every_s + SLACK_S,
               self.schedule)
 
     def pass_time(self, duration_s):
+        self.await_backup(within_s=5)  # A backup that is running during the skip would exceed its time limit.
+        self.check_backups()
         known = set(self.files)
         self.skip(duration_s)
         self.await_clocks()
