@@ -9,11 +9,9 @@ environment=(env -i PATH=/usr/sbin:/usr/bin HOME=/root LC_ALL=C DEBIAN_FRONTEND=
 # ---------------------------------------------------------------- root directories, kept from run to run
 
 make_roots() { # RELEASE: fresh-RELEASE, which stays so, and builder-RELEASE, which collects tools
-    local new=$cache/new-$1 own mirror root
+    local new=$cache/new-$1 mirror root
     if [ ! -d "$cache/fresh-$1" ]; then
-        own=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
-        # shellcheck disable=SC2016 # apt's words
-        mirror=$(apt-get indextargets --format '$(SITE)' 'Created-By: Packages' "Codename: $own" | sed -n 1p)
+        mirror=$("$here/../lib/debian-mirror")
         rm -rf "$new"
         debootstrap --variant=minbase --include=systemd "${codenames[$1]}" "$new" "$mirror" || return
         echo force-unsafe-io >"$new/etc/dpkg/dpkg.cfg.d/unsafe-io"
