@@ -119,19 +119,34 @@ enum kl_status kl_form_add(struct kl_buf *form, const char *name, const char *va
 
 /* ---- requests ---- */
 
-/* Some versions of libcurl let a write to a closed connection raise SIGPIPE. Call this with true
- * before libcurl may write, and with false afterwards. */
-static void suppress_sigpipe(bool begin, sigset_t *before)
+static sigset_t only_sigpipe(void)
 {
-    sigset_t only;
+    sigset_t set;
 
-    (void)sigemptyset(&only);
-    (void)sigaddset(&only, SIGPIPE);
-    if (begin) {
-        (void)pthread_sigmask(SIG_BLOCK, &only, before);
-    } else if (sigismember(before, SIGPIPE) == 0) {
-        (void)sigtimedwait(&only, NULL, &(struct timespec){0});
-        (void)pthread_sigmask(SIG_UNBLOCK, &only, NULL);
+    (void)sigemptyset(&set);
+    (void)sigaddset(&set, SIGPIPE);
+    return set;
+}
+
+/* Blocks SIGPIPE on this thread, because some versions of libcurl let a write to a closed
+ * connection raise it. Returns true if the signal was blocked already. */
+static bool block_sigpipe(void)
+{
+    const sigset_t set = only_sigpipe();
+    sigset_t before;
+
+    (void)pthread_sigmask(SIG_BLOCK, &set, &before);
+    return sigismember(&before, SIGPIPE) == 1;
+}
+
+/* Discards a pending SIGPIPE and unblocks the signal, unless it was blocked before. */
+static void restore_sigpipe(bool was_blocked)
+{
+    const sigset_t set = only_sigpipe();
+
+    if (!was_blocked) {
+        (void)sigtimedwait(&set, NULL, &(struct timespec){0});
+        (void)pthread_sigmask(SIG_UNBLOCK, &set, NULL);
     }
 }
 
@@ -148,11 +163,10 @@ struct kl_fetch_session *kl_fetch_session_new(void)
 void kl_fetch_session_free(struct kl_fetch_session *session)
 {
     if (session != NULL) {
-        sigset_t mask;
+        const bool was_blocked = block_sigpipe();
 
-        suppress_sigpipe(true, &mask);
         (void)kl_curl->multi_cleanup(session->multi);
-        suppress_sigpipe(false, &mask);
+        restore_sigpipe(was_blocked);
         kl_free(session);
     }
 }
@@ -563,9 +577,8 @@ static CURLcode perform(struct transfer *t)
     struct kl_fetch_session *session = t->request->session == NULL ? &own : t->request->session;
     const bool waits_for_dns = kl_curl->easy_setopt(t->easy, CURLOPT_QUICK_EXIT, 1L) != CURLE_OK;
     CURLcode code = CURLE_OUT_OF_MEMORY;
-    sigset_t mask;
+    const bool was_blocked = block_sigpipe();
 
-    suppress_sigpipe(true, &mask);
     session->multi = session->multi == NULL ? kl_curl->multi_init() : session->multi;
     if (session->multi != NULL && kl_curl->multi_add_handle(session->multi, t->easy) == CURLM_OK) {
         code = run(t, session->multi);
@@ -577,7 +590,7 @@ static CURLcode perform(struct transfer *t)
         }
     }
     (void)kl_curl->multi_cleanup(own.multi);
-    suppress_sigpipe(false, &mask);
+    restore_sigpipe(was_blocked);
     return code;
 }
 
