@@ -69,6 +69,11 @@ def create_certificate(cluster, name, **policy):
     cluster.kluis(f"certificate create --vault-name team --name {name} --policy", json.dumps(policy))
 
 
+def create_authority(cluster, curve):
+    create_certificate(cluster, "root", keyProperties={"keyType": "EC", "curve": curve, "exportable": False},
+                       x509CertificateProperties={"subject": "CN=Example CA", "basicConstraints": {"ca": True}})
+
+
 def agent(name):
     """Returns the command that writes the certificate in all of the agent's formats."""
     entry = {"certificate": name, "key": "agent.key", "chain": "agent.crt", "pfx": "agent.pfx"}
@@ -126,8 +131,7 @@ def test_encryption(cluster):
 
 
 def test_certificates(cluster):
-    create_certificate(cluster, "root", keyProperties={"keyType": "EC", "exportable": False},
-                       x509CertificateProperties={"subject": "CN=Example CA", "basicConstraints": {"ca": True}})
+    create_authority(cluster, "P-256")
     cluster.kluis("certificate issuer create --vault-name team --issuer-name internal --provider-name Kluis "
                   "--ca root --dns-names *.example.com --max-lifetime P90D")
     create_certificate(cluster, "web", issuerParameters={"name": "internal"})
@@ -218,8 +222,7 @@ def changed_policy(cluster):
     cluster.kluis("principal create --kind user --name ann --password-file password")
     cluster.kluis("key create --vault-name team --name koblitz --kty EC --curve P-256K")
     create_certificate(cluster, "web")
-    create_certificate(cluster, "root", keyProperties={"keyType": "EC", "curve": "P-256K", "exportable": False},
-                       x509CertificateProperties={"subject": "CN=Example CA", "basicConstraints": {"ca": True}})
+    create_authority(cluster, "P-256K")
     cluster.kluis("certificate issuer create --vault-name team --issuer-name internal --provider-name Kluis "
                   "--ca root --dns-names *.example.com --max-lifetime P90D")
     create_certificate(cluster, "leaf", issuerParameters={"name": "internal"})
@@ -237,7 +240,11 @@ def changed_policy(cluster):
     refused(cluster, sign)
     refused(cluster, "key rotate --vault-name team --name koblitz")
     refused(cluster, "certificate create --vault-name team --name leaf")
-    refused(cluster, f"certificate revoke --vault-name team --ca root --name leaf --version {leaf} --reason superseded")
+    revoke = "certificate revoke --vault-name team --ca root --name leaf"
+    refused(cluster, f"{revoke} --version {leaf}", "create a CA with another name")
+    create_authority(cluster, "P-256")  # A new version leaves the list of the old key to be signed.
+    create_certificate(cluster, "leaf", issuerParameters={"name": "internal"})
+    refused(cluster, revoke, "create a CA with another name")
     cluster.kluis("key backup --vault-name team --name koblitz --file koblitz.backup")
     messages = [refused(cluster, command, "reset the password", env)
                 for command, env in (login(cluster, "ann"), login(cluster, "bob"))]

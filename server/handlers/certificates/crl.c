@@ -180,7 +180,8 @@ static enum kl_status act(struct kl_crls *a, struct kl_action_failure *failure,
             failure);
     }
     if (st == KL_OK && next_ms <= now_ms) {
-        st = kl_crls_merge(a);
+        st = kl_crls_keys_allowed(a);
+        st = st == KL_OK ? kl_crls_merge(a) : st;
         st = st == KL_OK ? kl_crls_plan(a, NULL, act_again, plan) : st;
         *planned = st == KL_OK;
     }

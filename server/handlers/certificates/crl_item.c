@@ -5,6 +5,7 @@
  */
 #include "server/handlers/certificates/crl_item.h"
 
+#include "common/fips.h"
 #include "server/handlers/certificates/authority.h"
 
 #include <assert.h>
@@ -177,6 +178,22 @@ enum kl_status kl_crls_read_keys(struct kl_crls *a)
         kl_buf_wipe(&scan.packed[i]);
     }
     return st;
+}
+
+enum kl_status kl_crls_keys_allowed(const struct kl_crls *a)
+{
+    struct kl_flaw flaw;
+
+    for (size_t i = 0; i < a->keys_n; i++) {
+        const Kluis__Store__KeyPart *key = a->keys[i].version->meta->key;
+
+        if (key != NULL && kl_curve_allowed(key->curve, &flaw) != KL_OK) {
+            return kl_call_field(a->call, KL_INVALID_ARGUMENT, "name",
+                                 KL_FIPS_FORBIDS "P-256K, which an unexpired version of this CA "
+                                                 "uses; create a CA with another name");
+        }
+    }
+    return KL_OK;
 }
 
 enum kl_status kl_crls_read(struct kl_crls *a, const char *vault, enum kl_want want)

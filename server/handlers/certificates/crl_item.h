@@ -54,6 +54,9 @@ KL_MUST_USE enum kl_status kl_crls_read(struct kl_crls *a, const char *vault, en
 /* Finds the authority's keys. Disabled and deleted versions count too, because the certificates
  * that they signed are still in use. */
 KL_MUST_USE enum kl_status kl_crls_read_keys(struct kl_crls *a);
+/* Refuses the call if the FIPS policy forbids one of those keys. The lists of the other keys are
+ * not signed alone, because a revocation would then succeed without reaching all verifiers. */
+KL_MUST_USE enum kl_status kl_crls_keys_allowed(const struct kl_crls *a);
 /* Collects the entries that are still needed from all stored lists. Read the keys first. */
 KL_MUST_USE enum kl_status kl_crls_merge(struct kl_crls *a);
 /* Signs the merged entries with each key, and plans the command that stores the lists unless the

@@ -233,8 +233,7 @@ static enum kl_status choose_by_name(struct kl_call *call, struct revocation *r)
         const struct kl_bytes der = kl_pb_view(r->version->meta->certificate);
         const Kluis__Store__VersionMeta *ca = r->crls.keys[i].version->meta;
 
-        st = kl_call_curve_allowed(call, ca->key);
-        if (st == KL_OK && kl_crl_covers(kl_pb_view(ca->certificate), der)) {
+        if (kl_crl_covers(kl_pb_view(ca->certificate), der)) {
             r->revoked.lists = UINT32_C(1) << i;
             r->revoked.expires_s = r->version->meta->attributes->expires_s;
             return kl_crl_identify(der, r->revoked.entry.serial, &r->fingerprint);
@@ -441,6 +440,7 @@ enum kl_status kl_plan_certificate_revoke(struct kl_call *call, struct kl_plan *
                            "no certificate authority has this name; if it is deleted, recover it");
     }
     st = st == KL_OK ? kl_crls_read_keys(&r.crls) : st;
+    st = st == KL_OK ? kl_crls_keys_allowed(&r.crls) : st;
     st = st == KL_OK ? kl_crls_merge(&r.crls) : st;
     if (st == KL_OK) {
         st = req->serial[0] == '\0' ? choose_by_name(call, &r) : choose_by_serial(call, &r);
