@@ -790,6 +790,12 @@ int main(int argc, char **argv)
     if (argc == 2 && strcmp(argv[1], KL_HSM_HELPER) == 0) {
         return kl_hsm_helper_main();
     }
+    if (!kl_openssl_has_algorithms()) {
+        (void)fputs("kluisd: warning: OpenSSL offers no algorithms, so every cryptographic "
+                    "operation will fail; install and activate the provider that this machine's "
+                    "openssl.cnf or FIPS mode requires\n",
+                    stderr);
+    }
     if (argc > 1 && strcmp(argv[1], "recover") == 0) {
         return kl_recover_main(argc - 1, argv + 1);
     }

@@ -69,19 +69,11 @@ static bool add_certificate(STACK_OF(PKCS12_SAFEBAG) * *bags, struct kl_bytes de
 
 static PKCS12_SAFEBAG *key_bag(PKCS8_PRIV_KEY_INFO *key, uint8_t salt[KL_ID_LEN])
 {
-    X509_SIG *sealed;
-    PKCS12_SAFEBAG *bag;
-
     if (kl_fips_only()) {
         return kl_pkcs12_key_bag(key, salt);
     }
-    sealed = PKCS8_encrypt(NID_pbe_WithSHA1And3_Key_TripleDES_CBC, NULL, "", 0, salt, KL_ID_LEN,
-                           ITERATIONS, key);
-    bag = sealed == NULL ? NULL : PKCS12_SAFEBAG_create0_pkcs8(sealed);
-    if (bag == NULL) {
-        X509_SIG_free(sealed);
-    }
-    return bag;
+    return kl_pkcs12_encrypted_bag(PKCS8_encrypt(NID_pbe_WithSHA1And3_Key_TripleDES_CBC, NULL, "",
+                                                 0, salt, KL_ID_LEN, ITERATIONS, key));
 }
 
 static bool add_key(STACK_OF(PKCS12_SAFEBAG) * *bags, struct kl_bytes key, struct kl_bytes leaf,

@@ -1,4 +1,4 @@
-"""test_sandbox.py KLUISD KLUIS: makes system calls fail with a seccomp filter, and checks that kluisd names them."""
+"""test_sandbox.py KLUISD KLUIS: checks that kluisd names a refused system call, and a missing OpenSSL provider."""
 import ctypes
 import errno
 import os
@@ -43,6 +43,15 @@ def runs_without_optional_calls(cluster):
     until("the node to start", lambda: "main started" in Path("n1.log").read_text(), cluster.last_log_lines)
 
 
+def names_a_missing_provider(cluster):
+    """Requires FIPS algorithms without loading their provider."""
+    Path("openssl.cnf").write_text("openssl_conf = a\n[a]\nalg_section = b\n[b]\ndefault_properties = fips=yes\n")
+    for command in "--config n1.conf", "--dev --dir dev --listen 127.0.0.1:0", "--make-seal other":
+        done = subprocess.run([cluster.kluisd_path, *command.split()], env={"OPENSSL_CONF": "openssl.cnf"},
+                              stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=PATIENCE_S)
+        assert done.returncode != 0 and "OpenSSL offers no algorithms" in done.stderr, done
+
+
 def main():
     node = "--config n1.conf"
     with Cluster(*sys.argv[1:]) as cluster:
@@ -61,6 +70,7 @@ def main():
         # These errors come from a limit and from a file system.
         refuses(cluster, node, failing(errno.EAGAIN, "io_setup"), "fs.aio-max-nr", code=7)
         refuses(cluster, node, failing(errno.ENOLCK, "flock"), "supports flock", code=4)
+        names_a_missing_provider(cluster)
         runs_without_optional_calls(cluster)
 
 
