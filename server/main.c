@@ -776,26 +776,13 @@ static const char *wrong_combination(const struct arguments *a)
     return NULL;
 }
 
-int main(int argc, char **argv)
+static int run_command(int argc, char **argv)
 {
     struct arguments a = {.config = NULL};
     const char *why;
     sigset_t early;
     int id;
 
-    /* TLS libraries write session keys to the file that this variable names. */
-    (void)unsetenv("SSLKEYLOGFILE");
-    kl_process_tune_heap();
-    (void)kl_private_init(); /* This must run before the first call to OpenSSL. */
-    if (argc == 2 && strcmp(argv[1], KL_HSM_HELPER) == 0) {
-        return kl_hsm_helper_main();
-    }
-    if (!kl_openssl_has_algorithms()) {
-        (void)fputs("kluisd: warning: OpenSSL offers no algorithms, so every cryptographic "
-                    "operation will fail; install and activate the provider that this machine's "
-                    "openssl.cnf or FIPS mode requires\n",
-                    stderr);
-    }
     if (argc > 1 && strcmp(argv[1], "recover") == 0) {
         return kl_recover_main(argc - 1, argv + 1);
     }
@@ -836,4 +823,25 @@ int main(int argc, char **argv)
         return kl_reload_main((pid_t)a.reload);
     }
     return run_configured(&a);
+}
+
+int main(int argc, char **argv)
+{
+    int code;
+
+    /* TLS libraries write session keys to the file that this variable names. */
+    (void)unsetenv("SSLKEYLOGFILE");
+    kl_process_tune_heap();
+    (void)kl_private_init(); /* This must run before the first call to OpenSSL. */
+    if (argc == 2 && strcmp(argv[1], KL_HSM_HELPER) == 0) {
+        return kl_hsm_helper_main();
+    }
+    code = run_command(argc, argv);
+    /* This check loads OpenSSL's providers, which can take a while and start threads. It therefore
+     * must not run before a node has blocked its signals. */
+    if (code != KL_EXIT_OK && code != KL_EXIT_USAGE && !kl_openssl_has_algorithms()) {
+        return fail(code, "OpenSSL offers no algorithms; install and activate the provider that "
+                          "this machine's openssl.cnf or FIPS mode requires");
+    }
+    return code;
 }
