@@ -7,6 +7,7 @@ import base64
 import hashlib
 import json
 import os
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -182,6 +183,19 @@ def test_logins(cluster):
     assert cluster.access_token(cluster.kluis("principal create --name job"), 2)
 
 
+def test_reload_during_start(cluster):
+    """Sends SIGHUP during the provider's self-test, which makes the start much slower."""
+    cluster.kill(3)
+    cluster.start(3)
+    node = cluster.processes[3]
+    while "fips.so" not in Path(f"/proc/{node.pid}/maps").read_text():
+        assert node.poll() is None, cluster.last_log_lines()
+    node.send_signal(signal.SIGHUP)
+    until("node 3 to serve or end", lambda: node.poll() is not None or cluster.succeeds(
+        f"secret list --vault-name team --endpoint {cluster.endpoint(3)} --timeout 2"))
+    assert node.poll() is None, "SIGHUP has killed the node"
+
+
 def test_failover_and_restore(cluster):
     cluster.kluis("vault backup --name team --file team.backup")
     cluster.kluis("vault restore --name copy --file team.backup")
@@ -208,7 +222,7 @@ def new_cluster(cluster):
     cluster.kluis("vault create --name team")
     assert "FIPS provider" in Path("n1.log").read_text()
     for test in (test_secrets, test_signatures, test_encryption, test_certificates, test_imports, test_logins,
-                 test_failover_and_restore):
+                 test_reload_during_start, test_failover_and_restore):
         test(cluster)
         print("ok", test.__name__)
     use_default(cluster)
@@ -239,12 +253,12 @@ def changed_policy(cluster):
     cluster.kluis(agent("web"))
     refused(cluster, sign)
     refused(cluster, "key rotate --vault-name team --name koblitz")
-    refused(cluster, "certificate create --vault-name team --name leaf")
+    refused(cluster, "certificate create --vault-name team --name leaf", "replace the CA")
     revoke = "certificate revoke --vault-name team --ca root --name leaf"
-    refused(cluster, f"{revoke} --version {leaf}", "create a CA with another name")
+    refused(cluster, f"{revoke} --version {leaf}", "replace the CA")
     create_authority(cluster, "P-256")  # A new version leaves the list of the old key to be signed.
     create_certificate(cluster, "leaf", issuerParameters={"name": "internal"})
-    refused(cluster, revoke, "create a CA with another name")
+    refused(cluster, revoke, "replace the CA")
     cluster.kluis("key backup --vault-name team --name koblitz --file koblitz.backup")
     messages = [refused(cluster, command, "reset the password", env)
                 for command, env in (login(cluster, "ann"), login(cluster, "bob"))]

@@ -1,6 +1,7 @@
 /* Checks the use of a vault's certificate authorities, and signs with them; see authority.h. */
 #include "server/handlers/certificates/authority.h"
 
+#include "common/fips.h"
 #include "server/crypto/private.h"
 #include "server/handlers/certificates/crl.h"
 
@@ -54,13 +55,27 @@ static enum kl_status read_chain(const Kluis__Store__VersionMeta *meta, struct k
     return st == KL_OK ? kl_chain_order(chain, meta->key, &flaw) : st;
 }
 
+enum kl_status kl_ca_key_allowed(struct kl_call *call, const Kluis__Store__KeyPart *key)
+{
+    struct kl_flaw flaw;
+
+    if (key == NULL) {
+        return KL_CORRUPT;
+    }
+    return kl_curve_allowed(key->curve, &flaw) == KL_OK
+               ? KL_OK
+               : kl_call_field(call, KL_INVALID_ARGUMENT, "curve",
+                               KL_FIPS_FORBIDS "P-256K, which a version of the CA uses; replace "
+                                               "the CA, or purge that version");
+}
+
 enum kl_status kl_ca_open(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
                           struct kl_ca *ca)
 {
     const Kluis__Store__VersionMeta *meta = ca->version->meta;
     uint8_t *plain = NULL;
     size_t n = 0;
-    enum kl_status st = meta->key == NULL ? KL_CORRUPT : kl_call_curve_allowed(call, meta->key);
+    enum kl_status st = kl_ca_key_allowed(call, meta->key);
 
     st =
         st == KL_OK ? kl_object_open_private(call, vault, ca->object, ca->version, &plain, &n) : st;

@@ -34,6 +34,9 @@ struct kl_ca {
  * returns KL_INVALID_ARGUMENT. */
 KL_MUST_USE enum kl_status kl_ca_read(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
                                       const char *name, const char *field, struct kl_ca *out);
+/* Refuses the call if the FIPS policy forbids this key of a CA. */
+KL_MUST_USE enum kl_status kl_ca_key_allowed(struct kl_call *call,
+                                             const Kluis__Store__KeyPart *key);
 /* Decrypts the key and the chain of ca->version. Always release them with kl_ca_close(). */
 KL_MUST_USE enum kl_status kl_ca_open(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
                                       struct kl_ca *ca);

@@ -5,7 +5,6 @@
  */
 #include "server/handlers/certificates/crl_item.h"
 
-#include "common/fips.h"
 #include "server/handlers/certificates/authority.h"
 
 #include <assert.h>
@@ -182,18 +181,12 @@ enum kl_status kl_crls_read_keys(struct kl_crls *a)
 
 enum kl_status kl_crls_keys_allowed(const struct kl_crls *a)
 {
-    struct kl_flaw flaw;
+    enum kl_status st = KL_OK;
 
-    for (size_t i = 0; i < a->keys_n; i++) {
-        const Kluis__Store__KeyPart *key = a->keys[i].version->meta->key;
-
-        if (key != NULL && kl_curve_allowed(key->curve, &flaw) != KL_OK) {
-            return kl_call_field(a->call, KL_INVALID_ARGUMENT, "name",
-                                 KL_FIPS_FORBIDS "P-256K, which an unexpired version of this CA "
-                                                 "uses; create a CA with another name");
-        }
+    for (size_t i = 0; st == KL_OK && i < a->keys_n; i++) {
+        st = kl_ca_key_allowed(a->call, a->keys[i].version->meta->key);
     }
-    return KL_OK;
+    return st;
 }
 
 enum kl_status kl_crls_read(struct kl_crls *a, const char *vault, enum kl_want want)
