@@ -840,8 +840,9 @@ int main(int argc, char **argv)
     /* This check loads OpenSSL's providers, which can take a while and start threads. It therefore
      * must not run before a node has blocked its signals. */
     if (code != KL_EXIT_OK && code != KL_EXIT_USAGE && !kl_openssl_has_algorithms()) {
-        return fail(code, "OpenSSL offers no algorithms; install and activate the provider that "
-                          "this machine's openssl.cnf or FIPS mode requires");
+        return fail((enum kl_exit)code,
+                    "OpenSSL offers no algorithms; install and activate the provider that "
+                    "this machine's openssl.cnf or FIPS mode requires");
     }
     return code;
 }
