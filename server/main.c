@@ -615,6 +615,10 @@ static void log_warning(void *arg, const char *line)
     kl_log(KL_LOG_WARN, "main", "%s", line);
 }
 
+static const char no_algorithms[] =
+    "OpenSSL offers no algorithms; install and activate the provider that this machine's "
+    "openssl.cnf or FIPS mode requires";
+
 static int run_node(const struct arguments *a, const char *path, struct kl_config *config)
 {
     const int listener = kl_reload_listen(); /* It stays open until the process ends. */
@@ -645,6 +649,10 @@ static int run_node(const struct arguments *a, const char *path, struct kl_confi
         kl_log(KL_LOG_WARN, "main",
                "could not fully protect private keys in this process's memory why=\"%s\"",
                kl_private_weakness(true));
+    }
+    if (!kl_openssl_has_algorithms()) {
+        kl_log(KL_LOG_ERROR, "main", "cannot start why=\"%s\"", no_algorithms);
+        return KL_EXIT_CONFIG;
     }
     if (kl_fips_only()) {
         kl_log(KL_LOG_INFO, "main", "OpenSSL offers only the algorithms of its FIPS provider");
@@ -840,9 +848,7 @@ int main(int argc, char **argv)
     /* This check loads OpenSSL's providers, which can take a while and start threads. It therefore
      * must not run before a node has blocked its signals. */
     if (code != KL_EXIT_OK && code != KL_EXIT_USAGE && !kl_openssl_has_algorithms()) {
-        return fail((enum kl_exit)code,
-                    "OpenSSL offers no algorithms; install and activate the provider that "
-                    "this machine's openssl.cnf or FIPS mode requires");
+        return fail((enum kl_exit)code, no_algorithms);
     }
     return code;
 }

@@ -46,10 +46,15 @@ def runs_without_optional_calls(cluster):
 def names_a_missing_provider(cluster):
     """Requires FIPS algorithms without loading their provider."""
     Path("openssl.cnf").write_text("openssl_conf = a\n[a]\nalg_section = b\n[b]\ndefault_properties = fips=yes\n")
-    for command in "--config n1.conf", "--dev --dir dev --listen 127.0.0.1:0", "--make-seal other":
+    log = Path("provider.log").absolute()
+    Path("logs.conf").write_text(Path("n1.conf").read_text().replace(
+        "[this]", f"[this]\nlog_to = file\nlog_file = {log}"))
+    for command in "--config logs.conf", "--dev --dir dev --listen 127.0.0.1:0", "--make-seal other":
         done = subprocess.run([cluster.kluisd_path, *command.split()], env={"OPENSSL_CONF": "openssl.cnf"},
                               stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=PATIENCE_S)
         assert done.returncode != 0 and "OpenSSL offers no algorithms" in done.stderr, done
+    text = log.read_text()
+    assert "OpenSSL offers no algorithms" in text and "FIPS provider" not in text, text
 
 
 def main():
