@@ -49,7 +49,8 @@ def names_a_missing_provider(cluster):
     log = Path("provider.log").absolute()
     Path("logs.conf").write_text(Path("n1.conf").read_text().replace(
         "[this]", f"[this]\nlog_to = file\nlog_file = {log}"))
-    for command in "--config logs.conf", "--dev --dir dev --listen 127.0.0.1:0", "--make-seal other":
+    for command in ("--config n1.conf", "--config logs.conf", "--dev --dir dev --listen 127.0.0.1:0",
+                    "--make-seal other"):
         done = subprocess.run([cluster.kluisd_path, *command.split()], env={"OPENSSL_CONF": "openssl.cnf"},
                               stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=PATIENCE_S)
         assert done.returncode != 0 and "OpenSSL offers no algorithms" in done.stderr, done
