@@ -35,7 +35,7 @@ def replace(path, content):
 
 
 class Trial(Cluster):
-    """The trial cluster of deploy/docs/creating-a-cluster.md, on free ports. Each node has its own folder."""
+    """The trial cluster of deploy/docs/installing.md, on free ports. Each node has its own folder."""
 
     def __init__(self, kluisd, kluis):
         super().__init__(kluisd, kluis)

@@ -1,0 +1,17 @@
+# Provides the archive that deploy/docs/archive.md restores.
+# shellcheck shell=bash
+
+archive_and_fetch() {
+    local archiver
+    mkdir ~/archive
+    kluis archive run --to ~/archive --keep 30d &
+    archiver=$!
+    eventually kluis archive list --from ~/archive 2>/dev/null
+    kill $archiver
+    wait $archiver
+}
+
+check_on_a_node() {
+    scp -rp ~/archive root@n1:
+    on n1 kluisd restore --check --config /etc/kluis/kluisd.conf --from archive
+}
