@@ -165,6 +165,35 @@ static const char *login_hint(const struct kl_cli *cli)
     return "check the name and the password; to log in as a service, add --service-principal";
 }
 
+/* Returns the hint for a refusal of a token that is used instead of a login, or NULL. */
+static const char *token_hint(const struct kl_cli *cli, enum kluis_status status)
+{
+    const struct kluis_settings *found = cli->settings.found;
+
+    if (found == NULL || cli->settings.token == NULL || found->session != NULL) {
+        return NULL;
+    }
+    if (found->unused_login != NULL) {
+        return "%o";
+    }
+    if (!found->token_file_is_fallback || kl_cli_has_logged_in(cli)) {
+        return NULL;
+    }
+    return status == KLUIS_FORBIDDEN
+               ? "the static token of the env file was used, because you are not logged in at "
+                 "these "
+                 "endpoints; run kluis login as a principal that has the permission"
+               : "the node does not accept the static token of the env file, and you are not "
+                 "logged "
+                 "in at these endpoints; run kluis login";
+}
+
+/* Returns true if a service from KLUIS_CLIENT_ID is used although a login is saved. */
+static bool client_overrides_login(const struct kl_cli *cli)
+{
+    return cli->settings.client_id != NULL && cli->settings.found->unused_login != NULL;
+}
+
 /* Returns the hint for rejected credentials, depending on where they came from, or NULL. */
 static const char *credentials_hint(const struct kl_cli *cli, enum kl_reason reason)
 {
@@ -173,13 +202,19 @@ static const char *credentials_hint(const struct kl_cli *cli, enum kl_reason rea
     if (cli->command->connection == KL_CONNECTION_OWN_LOGIN) {
         return login_hint(cli);
     }
+    if (s->session != NULL && s->found->token_file_is_fallback) {
+        return "log in again: kluis login; to use the static token of the env file instead, run "
+               "kluis logout";
+    }
     if (s->session != NULL) {
         return s->token == NULL
                    ? "you logged in at other endpoints; run kluis login for these endpoints"
                    : "log in again: kluis login";
     }
     if (s->client_id != NULL) {
-        return "check KLUIS_CLIENT_ID and the secret or certificate that is set with it";
+        return client_overrides_login(cli)
+                   ? "%o; otherwise check it and the secret or certificate that is set with it"
+                   : "check KLUIS_CLIENT_ID and the secret or certificate that is set with it";
     }
     if (s->token != NULL && reason == KL_REASON_TOKEN_UNKNOWN) {
         return "add the token's SHA-256 to a [principal] section in the configuration of every "
@@ -191,6 +226,9 @@ static const char *credentials_hint(const struct kl_cli *cli, enum kl_reason rea
 /* Returns the hint for a principal that logged in and lacks a permission. */
 static const char *permission_hint(const struct kl_cli *cli)
 {
+    if (client_overrides_login(cli)) {
+        return "%o; otherwise ask an administrator to grant access to that service";
+    }
     if (cli->kind != NULL || cli->command->suggests_access_policy) {
         return "ask an administrator to grant access with kluis vault set-policy, or with kluis "
                "role assignment create if the vault uses RBAC; run kluis whoami to see your "
@@ -220,6 +258,9 @@ const char *kl_cli_find_hint(const struct kl_cli *cli, enum kluis_status status,
     if (status == KLUIS_EXHAUSTED && strcmp(field, "client_id") == 0) {
         return KL_CLI_THROTTLED_HINT;
     }
+    if (hint == NULL && (status == KLUIS_UNAUTHENTICATED || status == KLUIS_FORBIDDEN)) {
+        hint = token_hint(cli, status);
+    }
     if (hint == NULL && status == KLUIS_UNAUTHENTICATED) {
         hint = credentials_hint(cli, reason);
     }
@@ -247,6 +288,19 @@ static void print_kind(const struct kl_cli *cli, enum kl_reason reason)
     (void)fprintf(cli->world->err, "%.*s", (int)strcspn(kind, " "), kind);
 }
 
+/* Prints which setting overrides the saved login, and how to use the login. */
+static void print_override(const struct kl_cli *cli)
+{
+    const struct kl_cli_override override =
+        cli->args.given[KL_OPT_TOKEN_FILE]
+            ? (struct kl_cli_override){"--token-file", "leave out that option"}
+            : kl_cli_login_override(cli);
+
+    (void)fprintf(cli->world->err,
+                  "%s takes precedence over your login as %s; to use the login, %s", override.name,
+                  cli->settings.found->unused_login, override.remedy);
+}
+
 void kl_cli_print_hint(const struct kl_cli *cli, enum kl_reason reason, const char *hint)
 {
     const char *name = cli->args.text[KL_OPT_NAME];
@@ -261,6 +315,8 @@ void kl_cli_print_hint(const struct kl_cli *cli, enum kl_reason reason, const ch
             (void)fputc(*p, err);
         } else if (*++p == 'g') {
             print_kind(cli, reason);
+        } else if (*p == 'o') {
+            print_override(cli);
         } else if (*p == 'v') {
             (void)fputs(vault == NULL ? "VAULT" : vault, err);
         } else if (*p == 'n') {

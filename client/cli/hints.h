@@ -27,7 +27,8 @@ const char *kl_cli_find_hint(const struct kl_cli *cli, enum kluis_status status,
                              enum kl_reason reason, const char *field);
 
 /* Prints a hint to standard error. In the template, %v is the vault, %n the object's name, %g the
- * kind of object, and %r the --version option if it was given. */
+ * kind of object, %r the --version option if it was given, and %o a sentence about the setting that
+ * overrides the saved login. */
 void kl_cli_print_hint(const struct kl_cli *cli, enum kl_reason reason, const char *hint);
 
 #endif

@@ -31,6 +31,13 @@ static const char *given_endpoints(struct kl_cli *cli)
     return text;
 }
 
+/* Returns false for a command that must work whatever state the configured credentials are in. */
+static bool uses_credentials(const struct kl_cli *cli)
+{
+    return cli->command->connection != KL_CONNECTION_ANONYMOUS &&
+           cli->command->connection != KL_CONNECTION_OWN_LOGIN;
+}
+
 /* Looks up an environment variable for the library, but returns the equivalent option if it was
  * given. */
 static const char *options_first(void *ctx, const char *name)
@@ -48,10 +55,10 @@ static const char *options_first(void *ctx, const char *name)
             return cli->args.text[same[i].option];
         }
     }
-    if (strcmp(name, "KLUIS_TOKEN") == 0 && cli->command->connection == KL_CONNECTION_ANONYMOUS) {
+    if (strcmp(name, "KLUIS_TOKEN") == 0 && !uses_credentials(cli)) {
         return ""; /* An empty KLUIS_TOKEN stops the library from looking for other credentials. */
     }
-    if (strcmp(name, "KLUIS_TOKEN") == 0 && cli->args.text[KL_OPT_TOKEN_FILE] != NULL) {
+    if (kl_cli_hides_variable(cli, name)) {
         return NULL;
     }
     if (strcmp(name, "KLUIS_ENDPOINT") == 0 && cli->args.list_n != 0) {
@@ -127,7 +134,7 @@ int kl_cli_settings_load(struct kl_cli *cli)
     code = set_output(cli, output == NULL ? found->output : output);
     take_endpoints(cli, found);
     cli->settings.ca_file = kl_cli_strdup(cli, found->ca_file);
-    if (found->token != NULL && cli->command->connection != KL_CONNECTION_ANONYMOUS) {
+    if (found->token != NULL && uses_credentials(cli)) {
         cli->settings.token = kl_cli_strdup(cli, found->token);
     }
     cli->settings.client_id = kl_cli_strdup(cli, found->client_id);
@@ -164,8 +171,7 @@ static enum kluis_status use_credentials(struct kl_cli *cli)
     struct kl_cli_settings *s = &cli->settings;
     enum kluis_status st = KLUIS_OK;
 
-    if (!s->in_use && (s->token != NULL || s->client_id != NULL) &&
-        cli->command->connection != KL_CONNECTION_OWN_LOGIN) {
+    if (!s->in_use && (s->token != NULL || s->client_id != NULL)) {
         st = kluis_use_settings(cli->client, s->found);
         s->in_use = st == KLUIS_OK;
     }

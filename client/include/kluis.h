@@ -176,12 +176,15 @@ KLUIS_API enum kluis_status kluis_open(const struct kluis_options *options,
  * these endpoints is used. A leading "~/" in a path means $HOME, and "-" as the token file or
  * profile means standard input.
  *
+ * A cluster's env file sets KLUIS_TOKEN_FALLBACK to the value of KLUIS_TOKEN_FILE. While the two are
+ * equal, that token file is used only if no unexpired session is saved for these endpoints.
+ *
  * The client follows later changes of the CA, token, session, secret and certificate files. The
  * profile, standard input and pipes are read once.
  *
  * Blocks only to read files. As with getenv(), no other thread may change the environment
  * meanwhile. Fails as kluis_open() does, or with KLUIS_TOO_LARGE for an oversized file. On success,
- * `err` is "" or a warning that other users can read the token file.
+ * `err` is "" or a warning, for example that other users can read the token file.
  */
 KLUIS_API enum kluis_status kluis_open_default(const struct kluis_options *options,
                                                struct kluis_client **out, char *err,
@@ -201,6 +204,10 @@ struct kluis_settings {
     /* The user name from `kluis login`. If `token` is NULL, that login was for other endpoints. */
     const char *session;
     const char *vault; /* the default vault: KLUIS_VAULT, or vault in the profile */
+    /* The user name of an unexpired login for these endpoints that other credentials override. */
+    const char *unused_login;
+    const char *profile_token_file; /* token_file in the profile, even if it is not used */
+    bool token_file_is_fallback;    /* KLUIS_TOKEN_FILE is set, and yields to a login. */
 };
 /* Returns the value of an environment variable, or NULL if it is not set. The string must stay
  * valid until kluis_settings_load() returns. A program can return its own options here to give them

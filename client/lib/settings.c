@@ -7,6 +7,11 @@
  * token_file, output and vault. A session file has the same syntax with the keys endpoint, name,
  * expires and token. Its token is sent only to its own endpoints.
  *
+ * The env file of a cluster sets KLUIS_TOKEN_FILE, which scripts and earlier releases read, and sets
+ * KLUIS_TOKEN_FALLBACK to the same text. While both are equal, the token file yields to a login. The
+ * env file writes the path as DIR/./NAME, so that a script that sets KLUIS_TOKEN_FILE to the same
+ * file still overrides the login.
+ *
  * Earlier releases reject unknown keys and may share the profile. The vault line may therefore
  * start with "#+ ", which they read as a comment.
  */
@@ -15,6 +20,7 @@
 #include "client/lib/access/files.h"
 #include "client/lib/client.h"
 #include "common/fs/files.h"
+#include "common/os/datetime.h"
 #include "common/os/os.h"
 
 #include <errno.h>
@@ -372,12 +378,12 @@ static const char *session_value(char *line, const char *key)
 }
 
 struct session {
-    const char *endpoints, *token, *name;
+    const char *endpoints, *token, *name, *expires;
 };
 
 static struct session parse_session(char *text)
 {
-    struct session s = {.endpoints = ""};
+    struct session s = {.endpoints = "", .expires = ""};
 
     while (text != NULL) {
         char *line = strsep(&text, "\n");
@@ -386,6 +392,7 @@ static struct session parse_session(char *text)
         s.endpoints = (value = session_value(line, "endpoint")) != NULL ? value : s.endpoints;
         s.token = (value = session_value(line, "token")) != NULL ? value : s.token;
         s.name = (value = session_value(line, "name")) != NULL ? value : s.name;
+        s.expires = (value = session_value(line, "expires")) != NULL ? value : s.expires;
     }
     return s;
 }
@@ -405,49 +412,132 @@ const char *kl_settings_session_token(char *text, const char *endpoints)
     return s.token;
 }
 
-/* Loads the session saved by `kluis login`. An unreadable file is ignored, since the next login
- * replaces it. */
-static void find_session(const struct source *from, struct found *f)
-{
-    const struct source quiet = {from->env, from->ctx, f->warning, 1};
-    const char *config = from->env(from->ctx, "XDG_CONFIG_HOME");
-    struct session s;
-    char named[PATH_LEN_MAX];
+/* The session that `kluis login` saved. */
+struct login {
+    struct session saved;
+    bool here;    /* It is for the configured endpoints. */
+    bool current; /* It is for the configured endpoints and has not expired. */
     char path[PATH_LEN_MAX];
+};
+
+/* Reads the saved session. An unreadable file is ignored, since the next login replaces it. */
+static void read_login(const struct source *from, struct found *f, struct login *out)
+{
+    char unused[1];
+    const struct source quiet = {from->env, from->ctx, unused, sizeof unused};
+    const char *config = from->env(from->ctx, "XDG_CONFIG_HOME");
+    char named[PATH_LEN_MAX];
     const int n = snprintf(named, sizeof named, "%s/kluis/session",
                            config == NULL || config[0] != '/' ? "~/.config" : config);
+    struct timespec now;
+    uint64_t expires = 0;
 
-    if (n < 0 || n >= PATH_LEN_MAX || expand(&quiet, named, path) != KL_OK ||
-        read_file(&quiet, "session", path, f->session, SESSION_MAX) != KL_OK) {
+    if (n < 0 || n >= PATH_LEN_MAX || expand(&quiet, named, out->path) != KL_OK ||
+        read_file(&quiet, "session", out->path, f->session, SESSION_MAX) != KL_OK) {
         return;
     }
-    s = parse_session(f->session);
-    f->settings.session = s.token == NULL ? NULL : s.name;
-    f->settings.token = is_for(s.endpoints, &f->settings) ? s.token : NULL;
-    f->from_session = true;
-    kl_file_lasting_name(path, f->file);
+    (void)clock_gettime(CLOCK_REALTIME, &now);
+    out->saved = parse_session(f->session);
+    out->here = out->saved.token != NULL && is_for(out->saved.endpoints, &f->settings);
+    out->current = out->here &&
+                   kl_datetime_parse(out->saved.expires, KL_DATETIME_STRICT, &expires) &&
+                   expires > (uint64_t)now.tv_sec;
+}
+
+static void use_login(const struct login *login, struct found *f)
+{
+    if (login->saved.token != NULL) {
+        f->settings.session = login->saved.name;
+        f->settings.token = login->here ? login->saved.token : NULL;
+        f->from_session = true;
+        kl_file_lasting_name(login->path, f->file);
+    }
 }
 
 /* ---------------------------------------------------------------- credentials */
+
+/* Appends advice to the message of a failure. */
+static void advise(const struct source *from, const char *before, const char *after)
+{
+    const size_t n = from->err_len == 0 ? 0 : strlen(from->err);
+
+    if (n + 1 < from->err_len) {
+        (void)snprintf(from->err + n, from->err_len - n, "; %s%s", before, after);
+    }
+}
+
+/* Loads the token file of a cluster's env file, or the credentials that it yields to. A login that
+ * has expired does not stop the scripts that rely on the token file. */
+static enum kl_status find_fallback(const struct source *from, const char *path,
+                                    const struct login *login, struct found *f)
+{
+    const char *client = from->env(from->ctx, "KLUIS_CLIENT_ID");
+    const bool gone = access(path, F_OK) != 0;
+    enum kl_status st;
+
+    if (client != NULL && (login->current || gone)) {
+        f->settings.unused_login = login->current ? login->saved.name : NULL;
+        return find_client(from, client, f);
+    }
+    if (login->current || (login->here && gone)) {
+        use_login(login, f);
+        return KL_OK;
+    }
+    st = read_token(from, "token file", path, f, &f->settings.token);
+    if (st != KL_OK) {
+        advise(from, "to work without this file, log in with ", "kluis login");
+    } else if (login->here) {
+        (void)snprintf(f->warning, sizeof f->warning,
+                       "your login has expired, so the static token in %s is used; run kluis login "
+                       "to log in again, or kluis logout to keep using the token",
+                       path);
+        f->settings.warning = f->warning;
+    }
+    return st;
+}
+
+/* Loads the token file that the user chose: `path`, or the profile's if that is NULL. */
+static enum kl_status read_chosen_token(const struct source *from, const char *path,
+                                        struct found *f)
+{
+    const enum kl_status st = read_token(
+        from, "token file", path == NULL ? f->said[KEY_TOKEN_FILE] : path, f, &f->settings.token);
+
+    if (st != KL_OK && f->settings.unused_login != NULL) {
+        advise(from, "a token file takes precedence over your login; to use the login, ",
+               path == NULL ? "run kluis configure --defaults token_file="
+                            : "unset KLUIS_TOKEN_FILE and give no --token-file");
+    }
+    return st;
+}
 
 static enum kl_status find_token(const struct source *from, struct found *f)
 {
     const char *token = from->env(from->ctx, "KLUIS_TOKEN");
     const char *path = from->env(from->ctx, "KLUIS_TOKEN_FILE");
+    const char *fallback = from->env(from->ctx, "KLUIS_TOKEN_FALLBACK");
     const char *client = from->env(from->ctx, "KLUIS_CLIENT_ID");
+    struct login login = {.here = false};
 
+    read_login(from, f, &login);
+    f->settings.profile_token_file = f->said[KEY_TOKEN_FILE];
+    f->settings.token_file_is_fallback =
+        token == NULL && path != NULL && fallback != NULL && strcmp(path, fallback) == 0;
+    if (f->settings.token_file_is_fallback) {
+        return find_fallback(from, path, &login, f);
+    }
+    if (token == NULL && path == NULL && client == NULL && f->said[KEY_TOKEN_FILE] == NULL) {
+        use_login(&login, f);
+        return KL_OK;
+    }
+    f->settings.unused_login = login.current ? login.saved.name : NULL;
     if (token != NULL) {
         return copy_token(from, "token", token, f, &f->settings.token);
     }
     if (path == NULL && client != NULL) {
         return find_client(from, client, f);
     }
-    path = path == NULL ? f->said[KEY_TOKEN_FILE] : path;
-    if (path != NULL) {
-        return read_token(from, "token file", path, f, &f->settings.token);
-    }
-    find_session(from, f);
-    return KL_OK;
+    return read_chosen_token(from, path, f);
 }
 
 enum kluis_status kluis_settings_load(kluis_env_fn env, void *ctx, struct kluis_settings **out,

@@ -354,7 +354,8 @@ static enum kl_status put_cloud(struct kl_buf *out, const struct kl_node *node, 
 }
 
 /* Appends the lines of DIR/env. `dir` is already quoted. Without a service principal, only the
- * variables of kluis are set, so that no credentials for Azure are sent to this node. */
+ * variables of kluis are set, so that no credentials for Azure are sent to this node.
+ * client/lib/settings.c explains the "/./" in the token's path. */
 static enum kl_status put_env(struct kl_buf *out, const struct kl_node *node, const char *dir,
                               const struct kl_dev_access *access)
 {
@@ -366,8 +367,10 @@ static enum kl_status put_env(struct kl_buf *out, const struct kl_node *node, co
                       "unset KLUIS_TOKEN KLUIS_CLIENT_ID\n"
                       "export KLUIS_ENDPOINT='%s:%u'\n"
                       "export KLUIS_CA_FILE=%s/ca.crt\n"
-                      "export KLUIS_TOKEN_FILE=%s/admin.token\n",
-                      client_host(node), (unsigned)kl_node_client_port(node), dir, dir);
+                      "# While these two are equal, kluis login takes precedence over the token.\n"
+                      "export KLUIS_TOKEN_FILE=%s/./admin.token\n"
+                      "export KLUIS_TOKEN_FALLBACK=%s/./admin.token\n",
+                      client_host(node), (unsigned)kl_node_client_port(node), dir, dir, dir);
 
     if (st != KL_OK || access == NULL) {
         return st;

@@ -298,7 +298,15 @@ enum kl_status kl_layout_env(const struct kl_layout *l, struct kl_buf *out)
         }
     }
     st = st == KL_OK ? put_path(l, "'\nexport KLUIS_CA_FILE=", "/ca/ca.crt\n", out) : st;
-    return st == KL_OK ? put_path(l, "export KLUIS_TOKEN_FILE=", "/operator.token\n", out) : st;
+    /* client/lib/settings.c explains the "/./". */
+    st = st == KL_OK
+             ? put_path(l,
+                        "# While these two are equal, kluis login takes precedence over the "
+                        "token.\nexport KLUIS_TOKEN_FILE=",
+                        "/./operator.token\n", out)
+             : st;
+    return st == KL_OK ? put_path(l, "export KLUIS_TOKEN_FALLBACK=", "/./operator.token\n", out)
+                       : st;
 }
 
 static enum kl_status put_restore_notes(const struct kl_layout *l, struct kl_buf *out)

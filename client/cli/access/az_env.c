@@ -59,7 +59,6 @@ static const char *given_endpoints(struct kl_cli *cli)
 static const char *settings_env(void *ctx, const char *name)
 {
     struct kl_cli *cli = ctx;
-    const char *token_file = cli->args.text[KL_OPT_TOKEN_FILE];
     const char *value = NULL;
 
     if (strcmp(name, "KLUIS_CA_FILE") == 0) {
@@ -69,8 +68,8 @@ static const char *settings_env(void *ctx, const char *name)
     } else if (strcmp(name, "KLUIS_ENDPOINT") == 0) {
         value = given_endpoints(cli);
     } else if (strcmp(name, "KLUIS_TOKEN_FILE") == 0) {
-        value = token_file;
-    } else if (strcmp(name, "KLUIS_TOKEN") == 0 && token_file != NULL) {
+        value = cli->args.text[KL_OPT_TOKEN_FILE];
+    } else if (kl_cli_hides_variable(cli, name)) {
         return NULL;
     }
     value = value == NULL ? cli->world->env(cli->world->ctx, name) : value;

@@ -60,39 +60,20 @@ static int read_proof(struct kl_cli *cli, struct kluis_credentials *c)
     return code;
 }
 
-/* Returns the name of a setting that takes precedence over a login session, or NULL if there is
- * none. */
-static const char *in_the_way(const struct kl_cli *cli)
-{
-    static const char *const names[] = {"KLUIS_TOKEN", "KLUIS_TOKEN_FILE", "KLUIS_CLIENT_ID"};
-
-    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
-        const char *value = cli->world->env(cli->world->ctx, names[i]);
-
-        if (value != NULL && value[0] != '\0') {
-            return names[i];
-        }
-    }
-    return cli->settings.token != NULL && cli->settings.session == NULL &&
-                   !cli->args.given[KL_OPT_TOKEN_FILE]
-               ? "token_file in the profile"
-               : NULL;
-}
-
 static int show_login(struct kl_cli *cli, const struct kluis_login *login)
 {
     static const struct kl_cli_column columns[] = {{"Name", "name"},
                                                    {"PrincipalId", "principalId"},
                                                    {"Tenant", "tenantId"},
                                                    {"Expires", "expires"}};
-    const char *before = in_the_way(cli);
+    const struct kl_cli_override override = kl_cli_login_override(cli);
     json_t *out;
 
-    if (before != NULL) {
+    if (override.name != NULL) {
         kl_cli_warn(cli,
-                    "kluis: warning: %s takes precedence over this login; unset it, or commands "
-                    "keep using that identity\n",
-                    before);
+                    "kluis: warning: %s takes precedence over this login, so commands keep using "
+                    "that identity; to use the login, %s\n",
+                    override.name, override.remedy);
     }
     out = json_pack("{s:o,s:o,s:o,s:o}", "name", kl_cli_text(login->name), "principalId",
                     kl_cli_text(login->principal_id), "tenantId", kl_cli_text(login->tenant),

@@ -52,6 +52,35 @@ const char *kl_cli_env(const struct kl_cli *cli, const char *name)
     return value == NULL || value[0] == '\0' ? NULL : value;
 }
 
+bool kl_cli_hides_variable(const struct kl_cli *cli, const char *name)
+{
+    return cli->args.text[KL_OPT_TOKEN_FILE] != NULL &&
+           (strcmp(name, "KLUIS_TOKEN") == 0 || strcmp(name, "KLUIS_TOKEN_FALLBACK") == 0);
+}
+
+struct kl_cli_override kl_cli_login_override(const struct kl_cli *cli)
+{
+    const char *file = kl_cli_env(cli, "KLUIS_TOKEN_FILE");
+    const char *fallback = kl_cli_env(cli, "KLUIS_TOKEN_FALLBACK");
+
+    if (kl_cli_env(cli, "KLUIS_TOKEN") != NULL) {
+        return (struct kl_cli_override){"KLUIS_TOKEN", "run unset KLUIS_TOKEN"};
+    }
+    if (file != NULL && (fallback == NULL || strcmp(file, fallback) != 0)) {
+        return (struct kl_cli_override){
+            "KLUIS_TOKEN_FILE",
+            "run unset KLUIS_TOKEN_FILE, and remove it from any env file that you source"};
+    }
+    if (kl_cli_env(cli, "KLUIS_CLIENT_ID") != NULL) {
+        return (struct kl_cli_override){"KLUIS_CLIENT_ID", "run unset KLUIS_CLIENT_ID"};
+    }
+    if (file == NULL && cli->settings.found->profile_token_file != NULL) {
+        return (struct kl_cli_override){"token_file in the profile",
+                                        "run kluis configure --defaults token_file="};
+    }
+    return (struct kl_cli_override){NULL, NULL};
+}
+
 bool kl_cli_has_logged_in(const struct kl_cli *cli)
 {
     const char *token = cli->settings.token;

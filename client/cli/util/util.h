@@ -18,6 +18,15 @@ bool kl_cli_is_choice(const char *choices, const char *text);
 bool kl_cli_tag(struct kl_cli_args *args, const char *key, const char *value);
 /* Returns the value of an environment variable, or NULL if it is unset or empty. */
 const char *kl_cli_env(const struct kl_cli *cli, const char *name);
+/* Returns true if --token-file overrides this environment variable, other than by replacing it. */
+bool kl_cli_hides_variable(const struct kl_cli *cli, const char *name);
+/* A setting that takes precedence over the session of kluis login, and the advice to remove it. */
+struct kl_cli_override {
+    const char *name, *remedy;
+};
+/* Returns the first such setting in the environment or the profile. Its name is NULL if there is
+ * none. */
+struct kl_cli_override kl_cli_login_override(const struct kl_cli *cli);
 /* Returns true if the caller is a principal that logged in, rather than the holder of a static
  * token from the node configuration. A login token is a JWT, so it has three dot-separated
  * parts. */

@@ -88,6 +88,11 @@ class MakeCluster(unittest.TestCase):
         self.assertEqual(shown.stdout, f"{os.getcwd()}/{folder}/ca/ca.crt\n")
         self.assertEqual(os.listdir(), [folder])
 
+    def test_the_token_in_env_yields_to_a_login(self):
+        self.assertEqual(make("c", *ONE).returncode, 0)
+        subprocess.run(["sh", "-ec", '. c/env; test "$KLUIS_TOKEN_FILE" = "$KLUIS_TOKEN_FALLBACK"; '
+                        'test "$KLUIS_TOKEN_FILE" -ef c/operator.token'], check=True)
+
     def test_a_layout_without_failover_gets_a_warning(self):
         done = make("c", *FIVE[:-2])
         self.assertEqual(done.returncode, 0)

@@ -44,6 +44,50 @@ KLUIS_TOKEN_FILE=$token is token kluis whoami --query kind # a token takes prece
 KLUIS_TOKEN_FILE=$token kluis login --service-principal -u "$(field appId root)" --password-file secret -o none 2>err
 grep -q 'KLUIS_TOKEN_FILE takes precedence over this login' err || fail "no warning: $(cat err)"
 
+# ---- the token of the env file yields to a login, and a token that the user chose does not
+(
+    export XDG_CONFIG_HOME=$dir/sourced
+    log_in() { kluis login --service-principal -u "$(field appId "$1")" -p "$(field password "$1")" -o none 2>err; }
+    expire() { sed -i 's/^expires = .*/expires = 2020-01-01T00:00:00Z/' sourced/kluis/session; }
+    service plain
+    . node/env
+    is token kluis whoami --query kind
+    log_in plain
+    is '' cat err
+    is plain kluis whoami --query name
+    is plain env -i HOME="$HOME" XDG_CONFIG_HOME="$XDG_CONFIG_HOME" PATH="$PATH" sh -c '. node/env; kluis whoami --query name'
+    cmp "$KLUIS_TOKEN_FILE" "$token"
+    is token admin whoami --query kind
+    is token kluis whoami --query kind --token-file "$KLUIS_TOKEN_FILE"
+    is 'Owner at /' as root kluis whoami --query roles
+    fails 5 'KLUIS_CLIENT_ID takes precedence over your login as plain' as plain kluis vault create -n refused
+
+    # An unknown token stands for one that was removed from the nodes.
+    cp -p "$token" kept
+    echo a-token-that-no-node-knows >"$token"
+    log_in plain
+    is plain kluis whoami --query name
+    fails 5 'KLUIS_TOKEN_FILE takes precedence over your login as plain; to use the login, run unset' admin whoami
+    fails 5 'hint: --token-file takes precedence over your login' kluis whoami --token-file "$token"
+    echo "token_file = $token" >profile
+    KLUIS_PROFILE=profile is plain kluis whoami --query name
+    KLUIS_PROFILE=profile KLUIS_TOKEN_FILE='' fails 5 'run kluis configure --defaults token_file=' kluis whoami
+    expire
+    fails 5 'does not accept the static token of the env file' kluis whoami
+    rm "$token"
+    KLUIS_TOKEN_FILE=$token log_in plain
+    grep -q 'to use the login, run unset KLUIS_TOKEN_FILE' err || fail "no warning: $(cat err)"
+    is plain kluis whoami --query name
+    fails 8 'a token file takes precedence over your login' admin whoami
+    kluis logout
+    fails 8 'log in with kluis login' kluis whoami
+    log_in plain
+    mv kept "$token"
+    expire
+    is token kluis whoami --query kind 2>err
+    grep -q 'your login has expired, so the static token' err || fail "no warning: $(cat err)"
+)
+
 # ---- the creator of a vault may use it
 kluis vault create -n team -o none
 kluis secret set --vault-name team -n db --value first -o none
