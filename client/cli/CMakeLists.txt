@@ -51,6 +51,6 @@ target_link_libraries(kluis PRIVATE kl_cli)
 install(TARGETS kluis DESTINATION ${CMAKE_INSTALL_BINDIR})
 
 # Generates client/docs/command-reference.md and parts of deploy/man/kluis.1 from the command table. It is not installed.
-kluis_program(kluis-reference reference/main.c reference/markdown.c reference/mdoc.c)
+kluis_program(kluis-reference reference/main.c reference/markdown.c reference/mdoc.c reference/shared.c)
 target_link_libraries(kluis-reference PRIVATE kl_cli)
 add_custom_target(update-reference COMMAND kluis-reference --write ${PROJECT_SOURCE_DIR} VERBATIM)

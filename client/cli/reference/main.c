@@ -6,6 +6,7 @@
  *   kluis-reference --check SOURCE-DIRECTORY   exits with 1 if either file is out of date
  *
  * The build target update-reference runs the first form, and the test client_reference the second.
+ * The test client_reference_options checks that the pages have every option of --help.
  */
 #include "client/cli/reference/reference.h"
 #include "client/cli/util/util.h"

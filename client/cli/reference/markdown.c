@@ -18,12 +18,11 @@ static void escaped(FILE *out, const char *text, size_t n)
     }
 }
 
-/* Writes help text, with option names as code so that their dashes are not typeset as one. If
- * `wrap` is true, breaks long lines, but never before a word that could start a list. */
-static void prose(FILE *out, const char *text, bool wrap)
+/* Writes help text, with option names as code so that their dashes are not typeset as one. Breaks
+ * long lines, but never before a word that could start a list. `column` is the width of the text
+ * that the line already has, and `indent` starts each further line. */
+static void prose_at(FILE *out, const char *text, size_t column, const char *indent)
 {
-    size_t column = 0;
-
     while (*text != '\0') {
         const size_t n = strcspn(text, " \n");
         const size_t option =
@@ -31,9 +30,9 @@ static void prose(FILE *out, const char *text, bool wrap)
 
         if (column != 0) {
             const bool line_break =
-                wrap && column + n > WIDTH && strchr("-+=0123456789", *text) == NULL;
+                column + n > WIDTH && (option != 0 || strchr("-+=0123456789", *text) == NULL);
 
-            (void)fputc(line_break ? '\n' : ' ', out);
+            (void)fprintf(out, "%s%s", line_break ? "\n" : " ", line_break ? indent : "");
             column = line_break ? 0 : column;
         }
         if (option != 0) {
@@ -42,62 +41,126 @@ static void prose(FILE *out, const char *text, bool wrap)
         escaped(out, text + option, n - option);
         column += n + 1;
         if (text[n] == '\n') {
-            (void)fputs("\n\n", out);
+            (void)fprintf(out, "\n\n%s", indent);
             column = 0;
         }
         text += n + (text[n] != '\0');
     }
 }
 
-static void option_row(FILE *out, const struct kl_cli_option *o, const char *help, const char *note)
+static void prose(FILE *out, const char *text)
 {
-    (void)fprintf(out, "| `%s%s", o->name, o->metavar == NULL ? "" : " ");
-    for (const char *p = o->metavar == NULL ? "" : o->metavar; *p != '\0'; p++) {
-        (void)fprintf(out, "%s%c", *p == '|' ? "\\" : "", *p); /* A bare bar would end the cell. */
-    }
-    (void)fputc('`', out);
-    if (o->alias != NULL) {
-        (void)fprintf(out, ", `%s`", o->alias);
-    }
-    if (o->letter != 0) {
-        (void)fprintf(out, ", `-%c`", o->letter);
-    }
-    (void)fputs(" | ", out);
-    prose(out, help == NULL ? o->help : help, false);
-    if (note != NULL) {
-        (void)fputs(" (", out);
-        prose(out, note, false);
-        (void)fputc(')', out);
-    }
-    (void)fputs(" |\n", out);
+    prose_at(out, text, 0, "");
 }
 
-static void command_section(FILE *out, const struct kl_cli_command *c)
+/* Converts the result of fprintf() to a width. */
+static size_t width(int written)
+{
+    return written < 0 ? 0 : (size_t)written;
+}
+
+static void option_item(FILE *out, const struct kl_cli_option *o, const char *help)
+{
+    size_t column = width(fprintf(out, "- `%s%s%s`", o->name, o->metavar == NULL ? "" : " ",
+                                  o->metavar == NULL ? "" : o->metavar));
+
+    if (o->alias != NULL) {
+        column += width(fprintf(out, ", `%s`", o->alias));
+    }
+    if (o->letter != 0) {
+        column += width(fprintf(out, ", `-%c`", o->letter));
+    }
+    (void)fputc(':', out);
+    prose_at(out, help, column + 1, "  ");
+    (void)fputc('\n', out);
+}
+
+static void option_list(FILE *out, const struct kl_reference_list *list)
+{
+    for (size_t i = 0; i < list->n; i++) {
+        const struct kl_cli_use *use = list->items[i].use;
+
+        option_item(out, &kl_cli_options[use->option], kl_reference_help(use));
+    }
+}
+
+/* Formats the name of a command's option, as a link if it is described outside the entry. */
+static void option_link(char *text, size_t size, const struct kl_reference_shared *shared,
+                        const struct kl_cli_command *c, const struct kl_cli_use *use)
+{
+    const char *name = kl_cli_options[use->option].name;
+    const enum kl_reference_place place = kl_reference_place_of(shared, use);
+
+    if (place == KL_REFERENCE_COMMAND) {
+        (void)snprintf(text, size, "`%s`", name);
+    } else if (place == KL_REFERENCE_GLOBAL) {
+        (void)snprintf(text, size, "[`%s`](#shared-options)", name);
+    } else if (c->group[0] == '\0') {
+        (void)snprintf(text, size, "[`%s`](#other-commands)", name);
+    } else {
+        (void)snprintf(text, size, "[`%s`](#kluis-%.*s)", name, (int)strcspn(c->group, " "),
+                       c->group);
+    }
+}
+
+/* Writes a paragraph with the names of the required or the optional options, if there are any. */
+static void option_names(FILE *out, const struct kl_reference_shared *shared,
+                         const struct kl_cli_command *c, bool required)
+{
+    size_t column = 0;
+
+    for (size_t i = 0; i < c->uses_n; i++) {
+        const char *before = column != 0 ? "," : required ? "\nRequired:" : "\nOptional:";
+        char link[WIDTH];
+
+        if (c->uses[i].required != required) {
+            continue;
+        }
+        option_link(link, sizeof link, shared, c, &c->uses[i]);
+        column += width(fprintf(out, "%s", before));
+        column = column + strlen(link) > WIDTH ? 0 : column;
+        column += width(fprintf(out, "%c%s", column == 0 ? '\n' : ' ', link));
+    }
+    (void)fputs(column == 0 ? "" : ".\n", out);
+}
+
+static void command_options(FILE *out, const struct kl_reference_shared *shared,
+                            const struct kl_cli_command *c)
+{
+    const char *before = "\n";
+
+    option_names(out, shared, c, true);
+    if (kl_reference_ignores_default_vault(c)) {
+        (void)fputs(KL_REFERENCE_NO_DEFAULT_VAULT "\n", out);
+    }
+    option_names(out, shared, c, false);
+    for (size_t i = 0; i < c->uses_n; i++) {
+        if (kl_reference_place_of(shared, &c->uses[i]) == KL_REFERENCE_COMMAND) {
+            (void)fputs(before, out);
+            option_item(out, &kl_cli_options[c->uses[i].option], kl_reference_help(&c->uses[i]));
+            before = "";
+        }
+    }
+}
+
+static void command_section(FILE *out, const struct kl_reference_shared *shared,
+                            const struct kl_cli_command *c)
 {
     const char *space = c->group[0] == '\0' ? "" : " ";
 
     (void)fprintf(out, "\n### kluis %s%s%s\n\n", c->group, space, c->name);
-    prose(out, c->summary, true);
-    (void)fprintf(out, ".\n\n```text\nkluis %s%s%s", c->group, space, c->name);
-    for (size_t i = 0; i < c->uses_n; i++) {
-        const struct kl_cli_option *o = &kl_cli_options[c->uses[i].option];
-
-        if (c->uses[i].required) {
-            (void)fprintf(out, " %s %s", o->name, o->metavar);
-        }
-    }
-    (void)fprintf(out, " %s\n```\n", kl_cli_usage_tail(c));
+    prose(out, c->summary);
+    (void)fputs(".\n", out);
     if (c->details[0] != '\0') {
         (void)fputc('\n', out);
-        prose(out, c->details, true);
+        prose(out, c->details);
         (void)fputc('\n', out);
     }
-    (void)fputs(c->uses_n == 0 ? "" : "\n| Option | Description |\n| --- | --- |\n", out);
-    for (size_t i = 0; i < c->uses_n; i++) {
-        option_row(out, &kl_cli_options[c->uses[i].option], c->uses[i].help,
-                   kl_cli_required_note(c, &c->uses[i]));
+    if (c->operands != KL_OPERANDS_NONE) {
+        (void)fprintf(out, "\nArguments: `%s`\n", kl_cli_usage_tail(c));
     }
-    (void)fputs("\nExamples:\n\n```text\n", out);
+    command_options(out, shared, c);
+    (void)fputs("\n```text\n", out);
     for (const char *line = c->examples; *line != '\0';) {
         const size_t n = strcspn(line, "\n");
 
@@ -107,11 +170,17 @@ static void command_section(FILE *out, const struct kl_cli_command *c)
     (void)fputs("```\n", out);
 }
 
-static void group_commands(FILE *out, const char *group)
+/* Writes the commands of a group. A top group starts with the options that they share. */
+static void group_commands(FILE *out, struct kl_reference_shared *shared, const char *group)
 {
+    kl_reference_shared_enter(shared, group);
+    if (strchr(group, ' ') == NULL && shared->group.n != 0) {
+        (void)fputs("\n" KL_REFERENCE_GROUP_OPTIONS "\n\n", out);
+        option_list(out, &shared->group);
+    }
     for (size_t i = 0; i < kl_cli_commands_n; i++) {
         if (strcmp(kl_cli_commands[i].group, group) == 0) {
-            command_section(out, &kl_cli_commands[i]);
+            command_section(out, shared, &kl_cli_commands[i]);
         }
     }
 }
@@ -125,7 +194,7 @@ static void contents(FILE *out)
             (void)fputc(*p == ' ' ? '-' : *p, out);
         }
         (void)fputs(") | ", out);
-        prose(out, kl_cli_groups[i].summary, false);
+        escaped(out, kl_cli_groups[i].summary, strlen(kl_cli_groups[i].summary));
         (void)fputs(" |\n", out);
     }
     (void)fputs("| [Other commands](#other-commands) | Log in, run programs with secrets, and "
@@ -135,6 +204,9 @@ static void contents(FILE *out)
 
 void kl_reference_markdown(FILE *out)
 {
+    struct kl_reference_shared shared;
+
+    kl_reference_shared_init(&shared);
     (void)fputs("# Command reference\n\n"
                 "<!-- Generated from the command table in client/cli; do not edit.\n"
                 "     To update: " KL_REFERENCE_UPDATE " -->\n\n"
@@ -143,16 +215,20 @@ void kl_reference_markdown(FILE *out)
                 "introduction, and [Errors](errors.md) for exit codes and error reasons.\n\n",
                 out);
     contents(out);
-    (void)fputs("\n## Options of every command\n\n| Option | Description |\n| --- | --- |\n", out);
+    (void)fputs("\n## Options of every command\n\n", out);
     for (size_t i = KL_OPT_FIRST_GLOBAL; i < KL_OPT_N; i++) {
-        option_row(out, &kl_cli_options[i], NULL, NULL);
+        option_item(out, &kl_cli_options[i], kl_cli_options[i].help);
     }
+    (void)fputs("\n## Shared options\n\n", out);
+    prose(out, KL_REFERENCE_RULES);
+    (void)fputs("\n\n", out);
+    option_list(out, &shared.global);
     for (size_t i = 0; i < kl_cli_groups_n; i++) {
         (void)fprintf(out, "\n## kluis %s\n\n", kl_cli_groups[i].name);
-        prose(out, kl_cli_groups[i].summary, true);
+        prose(out, kl_cli_groups[i].summary);
         (void)fputs(".\n", out);
-        group_commands(out, kl_cli_groups[i].name);
+        group_commands(out, &shared, kl_cli_groups[i].name);
     }
     (void)fputs("\n## Other commands\n", out);
-    group_commands(out, "");
+    group_commands(out, &shared, "");
 }

@@ -52,8 +52,7 @@ static void prose(FILE *out, const char *text, const char *end)
     (void)fprintf(out, "%s\n", end);
 }
 
-static void option_item(FILE *out, const struct kl_cli_option *o, const char *help,
-                        const char *note)
+static void option_item(FILE *out, const struct kl_cli_option *o, const char *help)
 {
     (void)fprintf(out, ".It Fl %s", o->name + 1);
     if (o->alias != NULL) {
@@ -66,14 +65,47 @@ static void option_item(FILE *out, const struct kl_cli_option *o, const char *he
         (void)fprintf(out, " Ar %s", o->metavar);
     }
     (void)fputc('\n', out);
-    prose(out, help == NULL ? o->help : help, "");
-    if (note != NULL) {
-        (void)fputc('(', out);
-        prose(out, note, ")");
-    }
+    prose(out, help, "");
 }
 
-static void command_item(FILE *out, const struct kl_cli_command *c)
+static void option_list(FILE *out, const struct kl_reference_list *list)
+{
+    (void)fputs(".Bl -tag -width Ds\n", out);
+    for (size_t i = 0; i < list->n; i++) {
+        const struct kl_cli_use *use = list->items[i].use;
+
+        option_item(out, &kl_cli_options[use->option], kl_reference_help(use));
+    }
+    (void)fputs(".El\n", out);
+}
+
+/* Names the optional options of a command, and describes the options that it does not share. */
+static void command_options(FILE *out, const struct kl_reference_shared *shared,
+                            const struct kl_cli_command *c)
+{
+    bool named = false, described = false;
+
+    for (size_t i = 0; i < c->uses_n; i++) {
+        if (!c->uses[i].required) {
+            (void)fprintf(out, "%s\n.Fl %s", named ? " ," : ".Pp\nOptional:",
+                          kl_cli_options[c->uses[i].option].name + 1);
+            named = true;
+        }
+    }
+    (void)fputs(named ? " .\n" : "", out);
+    for (size_t i = 0; i < c->uses_n; i++) {
+        if (kl_reference_place_of(shared, &c->uses[i]) == KL_REFERENCE_COMMAND) {
+            (void)fputs(described ? "" : ".Bl -tag -width Ds\n", out);
+            option_item(out, &kl_cli_options[c->uses[i].option], kl_reference_help(&c->uses[i]));
+            described = true;
+        }
+    }
+    (void)fputs(described ? ".El\n" : "", out);
+}
+
+/* Writes the entry of a command, whose first line has the required options. */
+static void command_item(FILE *out, const struct kl_reference_shared *shared,
+                         const struct kl_cli_command *c)
 {
     (void)fprintf(out, ".It Cm %s%s%s", c->group, c->group[0] == '\0' ? "" : " ", c->name);
     for (size_t i = 0; i < c->uses_n; i++) {
@@ -88,20 +120,25 @@ static void command_item(FILE *out, const struct kl_cli_command *c)
     if (c->details[0] != '\0') {
         prose(out, c->details, "");
     }
-    (void)fputs(c->uses_n == 0 ? "" : ".Bl -tag -width Ds\n", out);
-    for (size_t i = 0; i < c->uses_n; i++) {
-        option_item(out, &kl_cli_options[c->uses[i].option], c->uses[i].help,
-                    kl_cli_required_note(c, &c->uses[i]));
+    if (kl_reference_ignores_default_vault(c)) {
+        prose(out, KL_REFERENCE_NO_DEFAULT_VAULT, "");
     }
-    (void)fputs(c->uses_n == 0 ? "" : ".El\n", out);
+    command_options(out, shared, c);
 }
 
-static void group_commands(FILE *out, const char *group)
+/* Writes the commands of a group. A top group starts with the options that they share. */
+static void group_commands(FILE *out, struct kl_reference_shared *shared, const char *group)
 {
+    kl_reference_shared_enter(shared, group);
+    if (strchr(group, ' ') == NULL && shared->group.n != 0) {
+        prose(out, KL_REFERENCE_GROUP_OPTIONS, "");
+        option_list(out, &shared->group);
+        (void)fputs(".Pp\nThe commands are:\n", out);
+    }
     (void)fputs(".Bl -tag -width Ds\n", out);
     for (size_t i = 0; i < kl_cli_commands_n; i++) {
         if (strcmp(kl_cli_commands[i].group, group) == 0) {
-            command_item(out, &kl_cli_commands[i]);
+            command_item(out, shared, &kl_cli_commands[i]);
         }
     }
     (void)fputs(".El\n", out);
@@ -109,11 +146,16 @@ static void group_commands(FILE *out, const char *group)
 
 void kl_reference_mdoc(FILE *out)
 {
+    struct kl_reference_shared shared;
+
+    kl_reference_shared_init(&shared);
     (void)fputs(".Sh OPTIONS OF EVERY COMMAND\n.Bl -tag -width Ds\n", out);
     for (size_t i = KL_OPT_FIRST_GLOBAL; i < KL_OPT_N; i++) {
-        option_item(out, &kl_cli_options[i], NULL, NULL);
+        option_item(out, &kl_cli_options[i], kl_cli_options[i].help);
     }
-    (void)fputs(".El\n", out);
+    (void)fputs(".El\n.Sh SHARED OPTIONS\n", out);
+    prose(out, KL_REFERENCE_RULES, "");
+    option_list(out, &shared.global);
     for (size_t i = 0; i < kl_cli_groups_n; i++) {
         (void)fputs(".Sh ", out);
         for (const char *p = kl_cli_groups[i].name; *p != '\0'; p++) {
@@ -121,8 +163,8 @@ void kl_reference_mdoc(FILE *out)
         }
         (void)fputs(" COMMANDS\n", out);
         prose(out, kl_cli_groups[i].summary, ".");
-        group_commands(out, kl_cli_groups[i].name);
+        group_commands(out, &shared, kl_cli_groups[i].name);
     }
     (void)fputs(".Sh OTHER COMMANDS\n", out);
-    group_commands(out, "");
+    group_commands(out, &shared, "");
 }

@@ -44,7 +44,9 @@ target_compile_definitions(test_client_cli_errors PRIVATE KLUIS_SOURCE_DIR="${PR
 
 # Fails if client/docs/command-reference.md or deploy/man/kluis.1 no longer matches the command table.
 add_test(NAME client_reference COMMAND kluis-reference --check ${PROJECT_SOURCE_DIR})
-set_tests_properties(client_reference PROPERTIES TIMEOUT 60 LABELS unit)
+# Fails if a reader of those pages would miss an option that --help has.
+add_test(NAME client_reference_options COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_reference.py $<TARGET_FILE:kluis>)
+set_tests_properties(client_reference client_reference_options PROPERTIES TIMEOUT 60 LABELS unit)
 
 kluis_unit(test_client_jmespath test_jmespath.c LINK kl_jmespath)
 kluis_unit(test_client_health_summary test_health_summary.c LINK kl_cli)
