@@ -126,22 +126,29 @@ static void command_item(FILE *out, const struct kl_reference_shared *shared,
     command_options(out, shared, c);
 }
 
-/* Writes the commands of a group. A top group starts with the options that they share. */
+/* Writes the commands of a group, which may have only subgroups. A top group starts with the
+ * options that its commands share. */
 static void group_commands(FILE *out, struct kl_reference_shared *shared, const char *group)
 {
+    const char *before = "";
+    bool listed = false;
+
     kl_reference_shared_enter(shared, group);
     if (strchr(group, ' ') == NULL && shared->group.n != 0) {
         prose(out, KL_REFERENCE_GROUP_OPTIONS, "");
         option_list(out, &shared->group);
-        (void)fputs(".Pp\nThe commands are:\n", out);
+        before = ".Pp\nThe commands are:\n";
     }
-    (void)fputs(".Bl -tag -width Ds\n", out);
     for (size_t i = 0; i < kl_cli_commands_n; i++) {
         if (strcmp(kl_cli_commands[i].group, group) == 0) {
+            if (!listed) {
+                (void)fprintf(out, "%s.Bl -tag -width Ds\n", before);
+            }
             command_item(out, shared, &kl_cli_commands[i]);
+            listed = true;
         }
     }
-    (void)fputs(".El\n", out);
+    (void)fputs(listed ? ".El\n" : "", out);
 }
 
 void kl_reference_mdoc(FILE *out)
