@@ -13,6 +13,15 @@
  * - A refusal, a deletion or a change of the client's principal evicts at once.
  * - kluis_last_served() describes the node that supplied the value. It sets `stale` and `age_ms` if
  *   the cluster is known to be unreachable, and for a read with KLUIS_READ_STALE.
+ *
+ * After a write with an unknown outcome, reads of that secret make calls until 10 s after the
+ * write's deadline. A read with KLUIS_READ_STALE uses a cached value that was fetched within the
+ * read's max_age_ms. Otherwise it asks a replica, which may lag behind this client's writes. Stale
+ * and emergency answers never replace a newer value. An emergency answer counts for
+ * kluis_emergency_seen() when a read of the program gets it, not when the cache fetches it.
+ *
+ * With outage_ms or on_new_version, the cache reads each of its secrets again shortly before the
+ * maximum age. The audit log records these calls.
  */
 #ifndef KLUIS_CACHE_H
 #define KLUIS_CACHE_H

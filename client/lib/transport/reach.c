@@ -9,6 +9,9 @@
  *
  * A configured address may lead to a different node on each connection. If the node behind it
  * cannot serve, the client therefore connects to the same address again.
+ *
+ * The node that forwards a call checks its token, and the leader checks it again. The call keeps
+ * its request id, deadline and read consistency.
  */
 #include "client/lib/client.h"
 

@@ -1,6 +1,9 @@
 /*
  * Chooses the node for each attempt, from a bounded table of addresses and a cache of leaders. The
  * cache may be out of date; a node that is not the leader corrects it with a hint.
+ *
+ * After a node has been silent, calls also avoid the rest of its region until those nodes respond.
+ * If a name has several addresses, the next connection after a failure goes to another of them.
  */
 #include "client/lib/client.h"
 #include "common/hash.h"
