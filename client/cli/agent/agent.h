@@ -3,6 +3,15 @@
  *
  * A function that returns an exit code has already printed the error. Errors never contain a secret
  * value. Unless a comment says otherwise, memory is freed when the command ends.
+ *
+ * A group whose template, owner or path is unusable is retried, and ends the agent at its start
+ * only if no other group is left. A slow reload command holds up its own group, and the others for
+ * at most 5 s, except with --once. SIGHUP reads all secrets and templates again, except for a
+ * template from a pipe. A signal waits for the call in progress, at most until its timeout.
+ *
+ * An emergency read replaces a file only if its data was current when the file was last written or
+ * confirmed. A certificate outside its validity is written, with a warning, only if the files do
+ * not exist or hold an invalid one too. Otherwise it is installed once it is valid.
  */
 #ifndef KL_CLI_AGENT_H
 #define KL_CLI_AGENT_H

@@ -2,6 +2,14 @@
  * Runs the program of `kluis exec --watch` and `kluis exec --managed-identity`. kluis stays as the
  * parent: it forwards signals, restarts or signals the program when its secrets change, and ends
  * with the program's exit status.
+ *
+ * A restart sends SIGTERM to the program. When that has ended, or after STOP_MS, its other
+ * processes get SIGTERM. Those that remain after STOP_MS in all, and at least LAST_MS after their
+ * SIGTERM, get SIGKILL.
+ *
+ * HUP, INT, QUIT, TERM, USR1, USR2, ALRM and WINCH are forwarded to the program alone. If it ends
+ * after INT, QUIT or TERM, kluis stops its other processes. If kluis is killed, the program gets
+ * SIGTERM. Both share the terminal and the process group, so job control works as usual.
  */
 #include "client/cli/agent/family.h"
 #include "client/cli/agent/watch.h"

@@ -13,6 +13,12 @@
  *
  * A function that returns bool has called kl_migrate_fail() or kl_migrate_stop() if it returns
  * false. Strings and arrays come from the worker's `cli` and last until its next object.
+ *
+ * The final comparison lists the source again. It compares the value and attributes of each
+ * readable version, and certificates by thumbprint and policy. A dry run cannot foresee a full
+ * disk, or a key and chain that are too large together. It checks a policy as for a new
+ * certificate, so it also refuses a malformed name that the real run accepts because the
+ * certificate has it.
  */
 #ifndef KL_CLI_MIGRATE_H
 #define KL_CLI_MIGRATE_H
