@@ -27,7 +27,7 @@ for line in sys.stdin:
     print(json.dumps([code, out.getvalue()]), file=answers, flush=True)
 """
 
-# Fields that kluis does not print, as (commands, path). client/docs/az-output.md lists them for users.
+# Fields that kluis does not print, as (commands, path). client/docs/compatibility.md lists them for users.
 ABSENT = [
     ('secret (set|set-attributes|delete|show-deleted|recover|restore)', 'value'),  # only show prints a value
     ('secret .*', r'tags\.file-encoding'),  # a tag that az adds

@@ -2,7 +2,7 @@
 # Shared by the shell suites that run in the environment of tests/conformance/run.
 set -u
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-page=$here/../../client/docs/compatibility.md
+page=$here/../../client/docs/azure-clients.md
 cd "${KV_WORK:?start this script with tests/conformance/run}" || exit 1
 export DOMAIN=${KV_SUFFIX#.vault.} REGION=$KV_LOCATION # the recipes expect these
 passed=0 failed=0

@@ -5,7 +5,6 @@
 # shellcheck source=tests/conformance/checks.sh
 source "$(dirname "$0")/checks.sh"
 resolvers=$KV_CLIENTS/resolvers
-page=$here/../../client/docs/azure-clients.md
 
 # The following mounts and processes end with the namespaces of tests/conformance/run.
 replace() { # FILE: gives it the text on standard input
@@ -62,7 +61,7 @@ js)
     ln -s "$KV_CLIENTS/js/node_modules" .
     check "a vault" recipe "A vault for an SDK" && check "JavaScript" recipe JavaScript
     ;;
-sops) check "a vault" recipe "A vault for an SDK" && check "Go" recipe Go ;;
+sops) check "a vault" recipe "A vault for an SDK" && check "Go" recipe "A Go program" ;;
 dotnet)
     check "a vault" recipe "A vault for an SDK" && check "the program compiles" build_dotnet || finish
     kluis secret set --vault-name sdk-demo --name db --value s3cret -o none

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # terraform.sh: Terraform with the azurerm provider against three nodes. It applies the configuration in terraform/,
 # changes it and destroys it; the plan after each apply must be empty. Most of the time goes to the provider's fixed
-# waits, so the recipe of the compatibility page runs at the same time.
+# waits, so the recipe of the manual runs at the same time.
 # shellcheck disable=SC2317 # check calls the functions
 # shellcheck source=tests/conformance/checks.sh
 source "$(dirname "$0")/checks.sh"
@@ -20,7 +20,7 @@ export ARM_USE_MSI=false ARM_USE_CLI=false ARM_USE_OIDC=false ARM_DISABLE_TERRAF
 # The recipe asks for confirmation, which the variable gives.
 run_recipe() {
     mkdir recipe && cd recipe && recipe Preparation &&
-        TF_CLI_ARGS_apply=-auto-approve recipe Terraform
+        TF_CLI_ARGS_apply=-auto-approve recipe "Terraform with a cluster"
 }
 
 # tf COMMAND...: runs Terraform with its output in tf.log, and prints what is not a progress line.
