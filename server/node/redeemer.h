@@ -1,6 +1,7 @@
 /*
  * Redeems the authorization codes of single sign-on at the providers' token endpoints. It has
- * threads of its own, so a slow provider delays neither other calls nor the refresh of keys.
+ * threads of its own, so a slow provider delays neither other calls nor the refresh of keys. All
+ * providers share these threads, so a slow one can delay the logins with the others.
  */
 #ifndef KL_NODE_REDEEMER_H
 #define KL_NODE_REDEEMER_H
