@@ -1,6 +1,7 @@
 /*
  * Makes the changes of a rollback. The condition of a write covers only the id of the current
  * version, so each step first checks that the attributes, or the deletion, are those of the plan.
+ * These checks are separate calls, so they miss a change that is made while the write is in flight.
  */
 #include "client/cli/objects/objects.h"
 #include "client/cli/rollback/rollback.h"

@@ -4,6 +4,7 @@
  * Each plan here serves such a certificate from its request, and leaves every other certificate to
  * the ordinary plan. Get and the lists do so only if the caller sets include_pending, because
  * released programs rely on every certificate that they read having its DER.
+ * A pending certificate appears as one disabled version, whose id the merged version keeps.
  * server/core/apply/pending.h describes how a deleted one is stored.
  */
 #include "server/core/level.h"
