@@ -255,11 +255,13 @@ static void fill(struct shell *s)
     SOON(s, 0, "", LOG_IN("leaked")); /* The first signing key is made in the background. */
 }
 
+/* The page copies the new seal to the nodes with scp. This node's seal is the local file "seal". */
 static void follow_the_manual(struct shell *s)
 {
     DOES(s,
+         "echo 'scp() { cp \"$1\" seal; }' >procedure && "
          "sed -n '/^## When a key has leaked/,$p' '%s' | "
-         "awk '/^```/ { inside = /```sh/; next } inside' >procedure && "
+         "awk '/^ *```/ { inside = /```sh/; next } inside' >>procedure && "
          "bash -e -o pipefail procedure",
          SEAL_PAGE);
     SOON(s, 0, "", "grep -q 'older seals can no longer unlock' '%s'", cluster_log(s->c, 0));
