@@ -2,6 +2,7 @@
 
 - An id becomes the member and the step that first showed it, so an answer with a wrong version still differs.
 - A time keeps its form and its distance from now in days. Durations and positions in the Raft log are dropped.
+- The feature level is dropped, because each build starts its cluster at its own newest one.
 - An access token becomes its header and claims. Other random bytes become a placeholder.
 - A list that the server orders by random ids is sorted.
 """
@@ -24,8 +25,9 @@ UNIX_TIME = re.compile(r"\b(\d{10})(\d{3})?\b")
 RANDOM_MEMBERS = "iv tag x5t x509Thumbprint customKeyIdentifier hint user_code".split()
 MEASURED_MEMBERS = "duration duration_us durationMs durationUs index record expires_in ext_expires_in".split()
 MEMBER = re.compile(rf'("(?:{"|".join(RANDOM_MEMBERS + MEASURED_MEMBERS)})": ?)(?:(")[^"]+"|[\d.]+)')
-# The size of a vault is an estimate, which release 0.17 does not give.
-SIZE = re.compile(r',\s*"sizeBytes": ?\d+|\n *(?:(?:SizeBytes|sizeBytes:) +\d+|Size<varies>)')
+# The size of a vault is an estimate, which depends on random lengths.
+SIZE = re.compile(r'("sizeBytes": ?|"size_bytes":|SizeBytes +|sizeBytes: +)\d+')
+LEVEL = re.compile(r'("(?:level|before)": ?|"level )\d+')
 # The length of these fields of RPC messages depends on their random content.
 VARYING_LENGTH = {"der", "csr", "blob", "part", "parts", "cursor", "head", "keyring", "file"}
 
@@ -45,13 +47,6 @@ def printable(value, name=""):
     if value.startswith((b"plain", b"-----BEGIN")):
         return value.decode(errors="surrogateescape")
     return "<bytes>" if name in VARYING_LENGTH else f"<{len(value)} bytes>"
-
-
-def without_login_additions(text):
-    """Removes the credential from tokens and from the audit records of logins. Feature level 17 names none."""
-    if text.startswith("audit") and re.search("Identity/?(Token|UserToken|Authorize|SignOnEnd)|Authentication", text):
-        text = re.sub(r'"credential_(id|kind)":"[^"]*",?|,"(app_id|appid)":"[^"]*"', "", text)
-    return re.sub(rf',"cid":"{UUID}"', "", text)
 
 
 def sort_lists(value):
@@ -97,8 +92,8 @@ class Normaliser:
 
     def __call__(self, text, step):
         text = JWT.sub(lambda m: " ".join(base64.urlsafe_b64decode(part + "==").decode() for part in m.groups()), text)
-        text = without_login_additions(text)
-        text = SIZE.sub("", text)
+        text = SIZE.sub(r"\g<1>0", text)
+        text = LEVEL.sub(r"\g<1>0", text)
         text = PEM.sub(r"\1<random>", text)
         text = MEMBER.sub(r"\1\g<2>0\2", text)
         text = ID.sub(lambda m: self.id(m, step), text)

@@ -109,7 +109,7 @@ def documents(client):
     cases.start(None)
     requests = []
     for i, case in enumerate(cases.CASES):
-        if not case.command and "/changePassword" not in case.name:  # Feature level 17 lacks this route.
+        if not case.command:
             requests.append(request := case.make(f"case{i}"))
             client.guarded(*request.send, request.document)
             request.look()

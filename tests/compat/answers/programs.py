@@ -15,7 +15,8 @@ EXAMPLE = re.compile(r"^kluis (?:vault|secret|key|certificate|principal|group|ro
                      r"|backup (?:verify|revocation)|region (?:list|show)|trust list|webhook list)\b.*", re.M)
 LEFT_OUT = re.compile(r"OPTIONS|--follow|purge-status|rotate-key|schedule-backup|enable-purge-protection|/run/"
                       r"|--enabled false|--ops sign|secret generate|^kluis vault (delete|purge|recover) ")
-VARIES = r"at most [\d.]+ s old|Bytes +\d+"  # The age of a stale read, and the size of a backup.
+# The age of a stale read, and the size and log position of a backup.
+VARIES = r"at most [\d.]+ s old|(Bytes|Index) +\d+"
 CANARY_DIFFERENCES = 5
 
 
