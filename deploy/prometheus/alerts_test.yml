@@ -16,6 +16,7 @@ tests:
             exp_annotations:
               summary: n1 does not answer scrapes
               description: Check the log of kluisd on that node and the exit code of the process.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisnodedown-kluisclusterdown
       - {alertname: KluisNodeDown, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -33,6 +34,7 @@ tests:
             exp_annotations:
               summary: No node of kluis answers scrapes
               description: Check the nodes, and the network between them and Prometheus.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisnodedown-kluisclusterdown
       - {alertname: KluisClusterDown, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -48,6 +50,7 @@ tests:
             exp_annotations:
               summary: n1 is not ready
               description: Request /readyz from the node's metrics port to see the reason.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisnodenotready
       - {alertname: KluisNodeNotReady, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -67,6 +70,7 @@ tests:
             exp_annotations:
               summary: n1 reports the health problem rotation_blocked
               description: Run kluis cluster status to see the cause and the recommended action.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#rotation_blocked
       - {alertname: KluisProblem, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -82,6 +86,7 @@ tests:
             exp_annotations:
               summary: n1 would not survive a restart
               description: Do not restart the node. Run kluis cluster status to see which file or device to repair.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisrestartunsafe-restart_unsafe-seal_file_stale
       - {alertname: KluisProblem, eval_time: 45m, exp_alerts: []}
       - {alertname: KluisRestartUnsafe, eval_time: 70m, exp_alerts: []}
 
@@ -102,6 +107,7 @@ tests:
             exp_annotations:
               summary: The replica of group 1 on n3 differs from the others
               description: See "Replicas that differ" in kluisd(8).
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisreplicadiffers-replica_outvoted-replicas_disputed
       - {alertname: KluisReplicaDiffers, eval_time: 70m, exp_alerts: []}
       - alertname: KluisTableDamaged
         eval_time: 45m
@@ -110,6 +116,7 @@ tests:
             exp_annotations:
               summary: n1 has a damaged table file
               description: See "Damaged or lost disk" in kluisd(8).
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluistabledamaged-table_damaged
       - {alertname: KluisTableDamaged, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -125,6 +132,7 @@ tests:
             exp_annotations:
               summary: n1 keeps restarting
               description: Check the log of kluisd on that node and the exit code of the process.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisnoderestarting
       - {alertname: KluisNodeRestarting, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -140,6 +148,7 @@ tests:
             exp_annotations:
               summary: n2 is cut off from at least one node
               description: Check that the node is running, and check its peer_address and its certificate.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluispeerdisconnected-peer_disconnected
       - {alertname: KluisPeerDisconnected, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -157,6 +166,7 @@ tests:
             exp_annotations:
               summary: n1 has less than 10% of its disk left
               description: Free disk space in the file system that holds data_dir.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisdisklow
       - {alertname: KluisDiskLow, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -172,6 +182,7 @@ tests:
             exp_annotations:
               summary: n1 cannot write because its disk is full
               description: Free disk space in the file system that holds data_dir. Writes then resume automatically.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisdiskfull-disk_full
       - {alertname: KluisDiskFull, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -187,6 +198,7 @@ tests:
             exp_annotations:
               summary: n1 reports stale disk, purge and backup metrics
               description: Check that the node's disk is responding and that the node can reach a majority of the cluster.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluissurveystale
       - {alertname: KluisSurveyStale, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -202,6 +214,7 @@ tests:
             exp_annotations:
               summary: The clock of n1 is more than 5 s off
               description: Check the time synchronisation (NTP) of that node.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisclockoff
       - {alertname: KluisClockOff, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -219,6 +232,7 @@ tests:
             exp_annotations:
               summary: Group 1 has no leader
               description: Bring a majority of the group's nodes back online. Run kluis cluster status to see which are missing.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisnoleader-no_leader
       - {alertname: KluisNoLeader, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -234,6 +248,7 @@ tests:
             exp_annotations:
               summary: Group 1 keeps changing its leader
               description: Check the network and the disks of the group's nodes, or raise election_timeout_ms.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisleaderflapping
       - {alertname: KluisLeaderFlapping, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -249,6 +264,7 @@ tests:
             exp_annotations:
               summary: n2 is more than 30 s behind in group 1
               description: Check the lagging node's disk and its network connection to the leader.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisreplicalagging-behind
       - {alertname: KluisReplicaLagging, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -268,6 +284,7 @@ tests:
             exp_annotations:
               summary: 1% of commits in group 1 take more than 0.5 s
               description: Check the disks and network connections of the group's voting nodes.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisrequestsslow-kluiscommitsslow
       - {alertname: KluisCommitsSlow, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -287,6 +304,7 @@ tests:
             exp_annotations:
               summary: More than 5% of calls fail with a server-side error
               description: Check the status label of kluis_requests_total and the nodes' logs.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisrequestsfailing
       - {alertname: KluisRequestsFailing, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -302,6 +320,7 @@ tests:
             exp_annotations:
               summary: n1 rejects more than one call per second because of throttling or overload
               description: Identify the caller in the audit log, and check the throttle setting and the queue metrics.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisrequeststhrottled
       - {alertname: KluisRequestsThrottled, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -321,6 +340,7 @@ tests:
             exp_annotations:
               summary: 1% of Secrets/Get calls take more than 1 s
               description: Check the slow-call lines in the nodes' logs to see where the time is spent.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisrequestsslow-kluiscommitsslow
       - {alertname: KluisRequestsSlow, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -336,6 +356,7 @@ tests:
             exp_annotations:
               summary: n1 is refusing new connections because it has reached a connection limit
               description: Check the node's log for the addresses of the refused clients.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisconnectionsrefused
       - {alertname: KluisConnectionsRefused, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -353,6 +374,7 @@ tests:
             exp_annotations:
               summary: n1 cannot write its audit log, or has lost records
               description: Check that the destinations in the audit_to setting are writable.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisauditfailing-audit_losing-audit_refusing
       - {alertname: KluisAuditFailing, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -368,6 +390,7 @@ tests:
             exp_annotations:
               summary: The ca certificate of n1 expires within 21 days
               description: Renew the certificate, then send SIGHUP to kluisd to reload it.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluiscertificateexpiring-kluiscertificateabouttoexpire-certificate_expiring
       - {alertname: KluisCertificateExpiring, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -383,6 +406,7 @@ tests:
             exp_annotations:
               summary: The node certificate of n1 expires within 3 days
               description: Renew the certificate, then send SIGHUP to kluisd to reload it.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluiscertificateexpiring-kluiscertificateabouttoexpire-certificate_expiring
       - {alertname: KluisCertificateAboutToExpire, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -398,6 +422,7 @@ tests:
             exp_annotations:
               summary: The key that signs access tokens was not replaced on time
               description: Run kluis operator rotate-key.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluistokenkeyoverdue
       - {alertname: KluisTokenKeyOverdue, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -417,6 +442,7 @@ tests:
             exp_annotations:
               summary: Scheduled purges are suspended because the nodes' clocks cannot be trusted
               description: Correct the nodes' clocks. If they are already correct, run kluis cluster confirm-time.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluispurgesheld-purges_held
       - {alertname: KluisPurgesHeld, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -438,6 +464,7 @@ tests:
             exp_annotations:
               summary: A purge in group 1 is more than an hour late
               description: Check the nodes' clocks and free disk space.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluispurgesoverdue
       - {alertname: KluisPurgesOverdue, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -453,6 +480,7 @@ tests:
             exp_annotations:
               summary: Events wait for delivery to a webhook
               description: The leader's log names the vault. Run kluis webhook list to see the cause.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluiswebhookbacklog
       - {alertname: KluisWebhookBacklog, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -470,6 +498,7 @@ tests:
             exp_annotations:
               summary: The keys of a trusted issuer cannot be refreshed
               description: Run kluis trust list to see the issuer and the cause.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisissuerkeysstale-issuer_keys_stale
       - {alertname: KluisIssuerKeysStale, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -491,6 +520,7 @@ tests:
             exp_annotations:
               summary: A scheduled backup in group 1 has failed
               description: Check the leader's log for the vault and the reason, or run kluis vault show.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisbackupfailed-backups_failing
       - {alertname: KluisBackupFailed, eval_time: 70m, exp_alerts: []}
 
   # The alert continues through a change of leader.
@@ -509,6 +539,7 @@ tests:
             exp_annotations:
               summary: A renewal, a key rotation or a revocation list in group 1 fails
               description: Run kluis cluster status to see an object and the cause. The leader's log names them all.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluislifetimeactionfailing-lifetime_actions_failing
       - {alertname: KluisLifetimeActionFailing, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
@@ -530,6 +561,7 @@ tests:
             exp_annotations:
               summary: A scheduled backup in group 1 is more than an hour late
               description: Look for a backup that hangs on the leader, or spread the schedules.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisbackupmissed
       - {alertname: KluisBackupMissed, eval_time: 70m, exp_alerts: []}
 
   # Two replicas count once, and the warning outlasts both the expiry at minute 30 and the loss of a node.
@@ -554,6 +586,7 @@ tests:
             exp_annotations:
               summary: "Items of the kind secret that expire soon or have expired: 3"
               description: Run kluis expiring to see the names. Renew each one, and disable or remove those that are no longer used.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisexpiring-kluisexpired
       - {alertname: KluisExpired, eval_time: 25m, exp_alerts: []}
       - alertname: KluisExpiring
         eval_time: 45m
@@ -562,6 +595,7 @@ tests:
             exp_annotations:
               summary: "Items of the kind secret that expire soon or have expired: 3"
               description: Run kluis expiring to see the names. Renew each one, and disable or remove those that are no longer used.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisexpiring-kluisexpired
       - alertname: KluisExpired
         eval_time: 45m
         exp_alerts:
@@ -569,6 +603,7 @@ tests:
             exp_annotations:
               summary: "Items of the kind secret that have expired: 2"
               description: Run kluis expiring to see the names. Renew each one, and disable or remove those that are no longer used.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisexpiring-kluisexpired
       - {alertname: KluisExpiring, eval_time: 70m, exp_alerts: []}
       - {alertname: KluisExpired, eval_time: 70m, exp_alerts: []}
 
@@ -596,10 +631,12 @@ tests:
             exp_annotations:
               summary: kluis-old has no current archive and no cluster backup from the last 26 hours
               description: Run kluis archive run, for example with kluis-archive.service, or check kluis-cluster-backup.service. Vault backups do not contain principals and roles.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisclusterbackupold
           - exp_labels: {severity: warning, job: kluis-none}
             exp_annotations:
               summary: kluis-none has no current archive and no cluster backup from the last 26 hours
               description: Run kluis archive run, for example with kluis-archive.service, or check kluis-cluster-backup.service. Vault backups do not contain principals and roles.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisclusterbackupold
       - {alertname: KluisClusterBackupOld, eval_time: 70m, exp_alerts: []}
 
   # A replica with an outdated value causes no alert, and a healthy group hides none.
@@ -620,6 +657,7 @@ tests:
             exp_annotations:
               summary: The archive of kluis is 5m 0s behind
               description: Newer writes would be lost with the cluster. Read the log of kluis archive run, and check its destination.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisarchivebehind
       - {alertname: KluisArchiveBehind, eval_time: 70m, exp_alerts: []}
 
   # A replica with an outdated value causes no alert, and a healthy group hides none.
@@ -640,6 +678,7 @@ tests:
             exp_annotations:
               summary: The archiver of kluis has not called for 5m 0s
               description: Check that kluis archive run is running, and read its log. It must reach every region and its destination.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisarchiversilent
       - {alertname: KluisArchiverSilent, eval_time: 70m, exp_alerts: []}
 
   # An archive replaces the cluster backup, but not while it is behind, is abandoned or lacks a group.
@@ -683,12 +722,15 @@ tests:
             exp_annotations:
               summary: kluis-behind has no current archive and no cluster backup from the last 26 hours
               description: Run kluis archive run, for example with kluis-archive.service, or check kluis-cluster-backup.service. Vault backups do not contain principals and roles.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisclusterbackupold
           - exp_labels: {severity: warning, job: kluis-partial}
             exp_annotations:
               summary: kluis-partial has no current archive and no cluster backup from the last 26 hours
               description: Run kluis archive run, for example with kluis-archive.service, or check kluis-cluster-backup.service. Vault backups do not contain principals and roles.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisclusterbackupold
           - exp_labels: {severity: warning, job: kluis-silent}
             exp_annotations:
               summary: kluis-silent has no current archive and no cluster backup from the last 26 hours
               description: Run kluis archive run, for example with kluis-archive.service, or check kluis-cluster-backup.service. Vault backups do not contain principals and roles.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisclusterbackupold
       - {alertname: KluisClusterBackupOld, eval_time: 70m, exp_alerts: []}
