@@ -4,7 +4,9 @@
  *
  * DATA_DIR/search-coverage holds big-endian 8-byte numbers: the magic "kluisac1", each value of
  * enum kl_coverage_value in its order, and kl_hash() of those bytes. Times are Unix milliseconds.
- * A node without a valid file derives a new one from its audit files.
+ * A node without a valid file derives a new one from its audit files, and so forgets the gaps that
+ * the old one had noted. Records that are lost while the disk hangs are noted only if the node runs
+ * until the disk responds.
  *
  * Two more numbers follow, which earlier releases ignore. The first identifies the machine's boot
  * while the log is open, and is otherwise 0. The second has the flags of enum kl_run_flag in its

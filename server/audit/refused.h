@@ -1,8 +1,8 @@
 /*
  * Aggregates the refused calls of unauthenticated clients by address, so that they cannot push
  * other records out of the audit log. The first call from an address gets a normal record; later
- * ones in the same interval become one summary line at its end. It is thread-safe and uses bounded
- * memory.
+ * ones in the same interval become one summary line at its end. Addresses beyond the first
+ * KL_AUDIT_HOSTS_MAX share one summary. It is thread-safe and uses bounded memory.
  */
 #ifndef KL_AUDIT_REFUSED_H
 #define KL_AUDIT_REFUSED_H

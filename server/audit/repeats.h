@@ -10,7 +10,8 @@
  * A principal's first use of each version of an object, or of each credential, also gets its own record.
  *
  * Principals never share an allowance or a summary. A call that does not fit into the table gets
- * its own record. All functions are thread-safe.
+ * its own record. Once its allowance is used up, a principal's failed calls add at most 166 lines
+ * in five minutes, unless a search ends the interval early. All functions are thread-safe.
  */
 #ifndef KL_AUDIT_REPEATS_H
 #define KL_AUDIT_REPEATS_H

@@ -10,6 +10,10 @@
  * internal entries from the leader, and those are not withheld. So replicas that all return at once
  * do not wait for each other.
  *
+ * The age of a deletion is an estimate. Shredding that was pending when the node stopped counts
+ * from a quarter of shred_within before its last log entry. After a received snapshot, the age
+ * counts from the last log entry, whether or not anything was purged.
+ *
  * Availability takes priority over shredding first. Service is not withheld:
  * - for longer than the lesser of KL_SHRED_WITHHOLD_MS and shred_within, or once the round is known
  *   to be stuck;
