@@ -1,4 +1,18 @@
-/* Decides which copy of a vault is the real one, and what must be corrected; see copies.h. */
+/*
+ * Decides which copy of a vault is the real one, and what must be corrected; see copies.h. The
+ * result depends on the groups that went back in time:
+ *
+ * - The source of a move. The target serves the vault, and the source's copy is fenced.
+ * - The target of a move. The vault is not served. The target's copy is fenced as complete or
+ *   partial, or is listed as missing. The source's copy is fenced too, if it still exists.
+ * - A group that has since purged the vault. Its copy is fenced, because no claim names it.
+ * - The metadata group. It learns the vault's group again, even if it has lost the vault's
+ *   creation. If that vault took the name of a purged one, the old role assignments are removed.
+ * - The metadata group, and the group of a purged vault whose name now belongs to a later vault.
+ *   The purged vault is fenced and loses its role assignments, and the later one gets the name.
+ * - The metadata group, to a time before the vault's creation, and the vault's group. The copy is
+ *   fenced, because no group can tell whether the vault was purged.
+ */
 #include "server/moves/copies.h"
 
 #include "server/core/move/move.h"

@@ -70,6 +70,8 @@ uint8_t kl_placement_distance(const struct kl_group *g, uint64_t node)
                : g->options.distance(g->options.distance_ctx, g->options.id, node);
 }
 
+/* An election thus starts after 1 to 2 election timeouts in the home region, 2 to 3 in its pair,
+ * 3 to 4 on a witness, and 5 to 6 on a drained node. */
 unsigned kl_placement_hold_ms(const struct kl_group *g)
 {
     unsigned t = g->options.election_timeout_ms;

@@ -8,6 +8,10 @@
  * Deletions and purges that lead to free space are unlimited. Every other command is charged to its
  * caller, even if it fails or changes nothing, because its entry and its result take space. A
  * caller may use only a fraction of what is left, so some always remains for the next caller.
+ *
+ * The callers share 8 MiB in each group. A caller's total may reach half of what is left for an
+ * URGENT command, and a quarter for an ORDINARY one. For the first caller, that is 2.7 MiB and
+ * 1.6 MiB. The leader counts only in its memory, and starts again when space returns.
  */
 #include "server/raft/group/reserve.h"
 
