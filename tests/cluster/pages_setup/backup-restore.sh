@@ -7,19 +7,24 @@ make_backups() {
     kluis secret set --vault-name billing --name db --value s3cret
     kluis cluster backup --file prod.cluster
     kluis vault backup --name team --file team.vault
-    mkdir ~/kluis-archive
-    kluis archive run --to ~/kluis-archive &
+    install -D -m 0600 ~/prod/seal ~/safe/seal
+    mkdir kluis-archive
+    kluis archive run --to kluis-archive &
     archiver=$!
-    eventually kluis archive list --from ~/kluis-archive
-    kill $archiver && wait $archiver
+    eventually kluis archive list --from kluis-archive
+    kill $archiver
+    wait $archiver
+    on backup install -d -m 0700 /var/lib/private
+    scp -rp kluis-archive root@backup:/var/lib/private
     # The page describes this variant in words.
     kluisd --make-cluster ~/elsewhere --restore-from prod.cluster --seal ~/prod/seal --cluster prod \
         --node n1,west,192.0.2.21 --node n2,west,192.0.2.22 --node n3,west,192.0.2.23
 }
 
 # The rest of the page uses the restored cluster, as its Owner.
-adopt_restored_cluster() {
-    cp ~/restored/ca/ca.crt ~/prod/ca
+log_in_again() {
+    cp ~/prod.lost/admin.login ~/prod
+    rm -r ~/archive ~/prod/n1/backup.cluster
     unset KLUIS_TOKEN_FILE
     log_in
 }
