@@ -1,4 +1,14 @@
-/* Makes outgoing HTTPS requests with libcurl; see fetch.h. */
+/*
+ * Makes outgoing HTTPS requests with libcurl; see fetch.h. It works around these limitations:
+ * - Version 7.76 accepts no CA from memory, and later versions may add the system's CAs to it. A
+ *   request's CAs therefore get an OpenSSL store of their own, and their digest keeps its
+ *   connections apart from those of other CAs.
+ * - libcurl overwrites the TLS versions of openssl.cnf, so each connection restores them.
+ * - Version 7.76 asks the resolver for "localhost", and raises SIGPIPE after a reset.
+ * - The system's CA file is parsed for each connection (see system_cas.h).
+ * - A request that times out still waits for its DNS lookup.
+ * - Copies of passwords and bodies are freed without being wiped (see libcurl.c).
+ */
 #include "common/fetch/fetch.h"
 
 #include "common/alloc.h"

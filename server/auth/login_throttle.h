@@ -3,6 +3,10 @@
  * name, and also when it fails for many names. Delays apply only to the failing address, so an
  * attacker cannot lock out other users. It is thread-safe, and its table has a fixed size: when it
  * is full, the entries whose delay ends first are evicted.
+ *
+ * Repetitions of one wrong secret or certificate do not count as new guesses, and are throttled
+ * separately from the name's other credentials. Single sign-on is throttled separately too, and a
+ * failure of its provider does not count.
  */
 #ifndef KL_AUTH_LOGIN_THROTTLE_H
 #define KL_AUTH_LOGIN_THROTTLE_H

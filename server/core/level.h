@@ -26,18 +26,22 @@
  *      11  corrections to existing commands, each described where the code checks for this level;
  *          command RestoreFence, field fence of VaultSwap and RestoreCommit; commands of up to
  *          640 KiB
- *      12  the state machine rechecks authorization state (server/docs/guards.md): field guard of
+ *      12  the state machine rechecks authorization state (apply/guard.h): field guard of
  *          Command, field needs_roles of VaultStage; fields value_keys and earlier_seal_ids of the
  *          keyring; seeds of client secrets; roles with assignable scopes and exact actions;
  *          stored Resource Manager properties (server/handlers/vaults/written.h); authors of
- *          vaults; the order and the storage permissions of access policies
+ *          vaults; the order and the storage permissions of access policies; backup blobs of
+ *          format 4
  *      13  the firewall of vaults; groups of principals; trusted issuers with a URL; single sign-on
- *      14  the stored topology (proto/topology.proto); moves of vaults between groups
+ *      14  the stored topology (proto/topology.proto); moves of vaults between groups: commands
+ *          TopologyPut, MoveUpdate, MoveStep
  *      15  conditional writes of secrets; webhooks; certificate authorities and revocation
- *      16  regions that are declared lost; fenced copies of vaults; tokens of emergency logins
+ *      16  regions that are declared lost; fenced copies of vaults; tokens of emergency logins,
+ *          whose claim "cred" every node must check
  *      17  events for revocations; a check that a reused key is not compromised; the failures of
  *          lifetime actions; near-expiry events wait for half of a version's lifetime; the
- *          subjects and duplicates that links record (server/identity/accounts.h)
+ *          subjects and duplicates that links record (server/identity/accounts.h); revocation
+ *          lists that share their entries; field signer_crls of ObjectSet
  *      18  calendar time, allowances and the day of grace: command ClockUpdate (calendar.h); command
  *          Cleanup; the cluster's identity and the keys of backups (backups.h); the cluster of a
  *          backup revocation; revocations that a restored CA inherits; settings in cluster backups;

@@ -2,7 +2,43 @@
  * Records the state of a vault against which a write was authorized, and adds it to the write's
  * command. The state machine refuses the command if that state has changed
  * (server/core/apply/guard.h), and the call is then authorized and planned again.
- * server/docs/guards.md lists what is checked where.
+ *
+ * Every write to a vault by a principal that has logged in, every vault update and every purge
+ * carries a guard. A static token has the same permissions in every vault, so its other writes need
+ * none.
+ *
+ * The state machine cannot read another group's state or a node's configuration, so the following
+ * preconditions are checked only when a call is planned. Each item gives a precondition, and then
+ * why that is enough. A change to one of the first four holds for every call that begins after the
+ * change was answered, but a call that is already in progress can still finish.
+ * server/raft/group/propagation.c explains the view lease.
+ *
+ * - The caller exists, is enabled and has the role, itself or through a group. The view lease makes
+ *   every node use an acknowledged change.
+ * - Each approver exists, is enabled and may still make the same purge call. The view lease
+ *   applies. The approvers are checked again each time the purge is planned, with their current
+ *   local groups and the external groups with which they approved.
+ * - The subscription is deletable. The view lease applies.
+ * - The caller may use the CA of an issuer. The guard covers the caller's access policy, and the
+ *   view lease its roles.
+ * - A static token has the permission. The leader's configuration decides, as of its last reload.
+ * - The caller of a purge may revoke the object's backups. The revocation comes before the purge.
+ *   If the purge is then refused, the revocation stays and can be lifted.
+ * - The target of a restore has the source's purge protection and approvals. Neither setting can be
+ *   lowered.
+ * - The vault's firewall admits the caller; the target of a restore has a closed firewall if the
+ *   source had. The check reads the group's current state, so a change holds for every later call.
+ *   A caller that opens the target during a restore could also open it afterwards.
+ * - An assignment's principal or group and its role exist, and the role is assignable at its scope.
+ *   An assignment that fails these checks grants nothing when a call is authorized. A new role
+ *   cannot take the id of a deleted role that an assignment still names.
+ * - The issuer of a new external group exists. No login can match a group whose issuer was deleted,
+ *   and a new issuer cannot take a name that a group refers to.
+ * - A role name, an assignment or a trusted issuer's URL is not a duplicate; no Owner exists for
+ *   `operator init`; counts are within their limits. Concurrent calls can both pass. Each caller
+ *   was allowed to make its entry, and lists show both entries.
+ * - A node can be added, drained or removed without loss of a majority. This depends on
+ *   connections, which are not replicated state.
  */
 #ifndef KL_HANDLERS_GUARDS_H
 #define KL_HANDLERS_GUARDS_H

@@ -6,6 +6,8 @@
  * the "state" parameter as a SignOnState (proto/item.proto), authenticated like a ticket. Its nonce
  * and PKCE verifier are derived from its id with the ticket key, so any node can complete it. The
  * state is valid only together with a cookie of the browser that started the sign-on.
+ * Each provider has its own redirect URI, and the "iss" parameter of RFC 9207 is checked, so one
+ * provider's code never reaches another.
  *
  * accounts.h finds the user of a person. A new user gets the federated credential (provider, "sub").
  * The index item of that credential also records the provider's "iss", because the name of an

@@ -5,6 +5,17 @@
  * permissions, the firewall and the key are all checked after the wait. If this node cannot serve
  * the call for a reason of its own, the call is redirected or forwarded like any other.
  * The caller must allow this, because older libraries take the node that answers for the leader.
+ *
+ * The call goes to the leader instead in these cases:
+ * - At once, if the follower is sealed or quarantined, lacks committed entries, or has throttle =
+ *   azure.
+ * - After one round trip, if the leader has no lease or its disk is so full that committed entries
+ *   wait, if the vault is deleted or has left the group, or if the follower has not loaded a new
+ *   root key yet.
+ * - After a quarter of the election timeout plus one heartbeat, if the follower gets no answer or
+ *   does not catch up. Calls in the next two election timeouts do not wait.
+ * - If the follower has no HSM for an HSM key, or its HSM fails. An HSM that is absent or hangs is
+ *   not asked again for 30 s.
  */
 #include "server/rpc/follower.h"
 

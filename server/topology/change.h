@@ -2,6 +2,16 @@
  * The rules for changing the topology: whether a change is allowed, what the leader of the metadata
  * group does next to carry it out, and what a node does with its replica of a group. All functions
  * are pure. The node, the handlers and the simulator collect the inputs and act on the results.
+ *
+ * A group passes through these steps:
+ * 1. The leader of the metadata group records it with one node that may bootstrap it. That node
+ *    does so once. The other nodes open empty replicas and wait.
+ * 2. The group's leader adds and promotes the wanted members, and only then removes the others.
+ * 3. The group takes vaults once it has all its voters, the cluster's feature level and the version
+ *    of the oldest root key that writes may use.
+ * 4. A node shreds its replica when the group is retired, or when its leader confirms that the
+ *    node's removal is committed. If the node gets that group again, it takes no part in elections
+ *    until its log is back at the index of its removal.
  */
 #ifndef KL_TOPOLOGY_CHANGE_H
 #define KL_TOPOLOGY_CHANGE_H

@@ -15,7 +15,19 @@
  *   CLEAN     The source makes its data garbage, which its retention scheduler then removes.
  *
  * CANCEL competes with SWITCH in the source's log. DISCARD follows a CANCEL that has won. Only the
- * loss of the target's region undoes a SWITCH. fence.c handles copies that a recovery has left.
+ * loss of the target's region undoes a SWITCH, which is safe because the operator has confirmed
+ * that the target's nodes are off. fence.c handles copies that a recovery has left.
+ *
+ * No write is lost, because a write that gets in after a freeze extends the journal. The SWITCH
+ * then has no effect, and the move freezes again. No snapshot is kept between batches, so a move
+ * survives restarts, and a purge reaches the copy as a deletion. Values stay encrypted. If the
+ * digests differ, the move fails and the vault stays in the source. They do not cover the indexes,
+ * which the target derives. A move makes no progress if the vault adds more than KL_MOVE_BATCH_MAX
+ * journal entries in each round trip between the groups; one write adds several.
+ *
+ * Purge dates move unchanged, but the target's entry time may be ahead of the source's. The target
+ * therefore delays the vault's purges by the lead that it measured at the last batch
+ * (MoveState.lead_ms), and at most by KL_CLOCK_SKEW_MS.
  */
 #ifndef KL_CORE_MOVE_MOVE_H
 #define KL_CORE_MOVE_MOVE_H

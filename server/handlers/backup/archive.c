@@ -1,6 +1,24 @@
 /*
- * Exports a group's committed log entries to the archiver (server/docs/archive.md). The caller holds
- * its position in an authenticated mark, so any later leader can continue the chain.
+ * Exports a group's committed log entries to the archiver. The state machine is pure, so a copy of
+ * a group's state (a base) and its later entries give any later state.
+ *
+ * The leader reads a range of entries from its tail (server/raft/group/tail.h), encrypts it as a
+ * segment, and adds a mark, which says that after a read barrier the log ended here at this time.
+ * The caller holds its position in that authenticated mark, so any later leader can continue the
+ * chain. client/cli/archive/ stores the segments, and server/recover/replay.h replays them.
+ *
+ * A restore from the archive is consistent for these reasons:
+ * - A base has every record, including the request ids. Without them, a retry in the log would be
+ *   applied twice.
+ * - Bases and segments use keys that derive from the root key, because clusters can share a backup
+ *   key. A segment is bound to its chain, its group, that group's history and its range of indexes.
+ * - All groups are cut at one calendar time, as exactly as their leaders' clocks agree. Safety does
+ *   not depend on that, because no chain holds a step of a move or a change of groups that needs a
+ *   step in another group. The restore rebuilds the name claims.
+ * - A node never exports a change of the keyring, which can hold the new seal under the old one.
+ * - The archiver reads the metadata group last, and keeps the other groups' entries only if that
+ *   log has reached its end without such a change. No stored entry therefore needs a key that the
+ *   base lacks.
  */
 #include "server/handlers/backup/archive.h"
 

@@ -2,6 +2,8 @@
  * Drives key rotations, one step in each reconciler round. The metadata group's leader visits every
  * group until the new root key wraps all keys that the old ones did, and then destroys the old
  * ones. The leader of a vault's group does the same for that vault's key.
+ * A group first starts to refuse writes that use an older key, and such a write is planned again.
+ * One pass therefore finds all keys to wrap again, even if the leader changes.
  * Each step is an idempotent call (server/handlers/cluster/rewrap.c), so a new leader needs no
  * state from the previous one.
  */

@@ -24,6 +24,10 @@
  * The workarounds. Comments refer to each libraft bug by its number (N1, N2, ...). All workarounds
  * are enabled; tests disable one to show that the bug still exists and that the workaround prevents
  * it.
+ *
+ * N16 has no flag: a leadership transfer starts only after the successor has stored the whole log
+ * (server/raft/group/member.c). N25 shares the flag of N11: a received configuration in which this
+ * node was the only voter is stored with the node as a standby (io_wrapper_receive.c).
  */
 enum kl_workaround {
     /* N1: split AppendEntries so that a configuration change is always the first entry. */
