@@ -169,7 +169,7 @@ if(NOT KLUIS_SANITIZE)
   kluis_cluster_script(clocks/holds $<TARGET_FILE:shifted_clock>)
 endif()
 
-# A service, an agent and an HTTPS client keep running through the maintenance procedures: tests/drills.md.
+# A service, an agent and an HTTPS client keep running through the maintenance procedures.
 kluis_program(lasting_service client/lasting_service.c)
 target_link_libraries(lasting_service PRIVATE kl_client)
 kluis_cluster_script(client/lasting $<TARGET_FILE:lasting_service>)

@@ -3,6 +3,14 @@
  * saw. A probe needs time to notice a change, and can meet a short election that the clients hardly
  * notice. The measure is therefore the longest time for which successive results of one probe
  * contradict the clients.
+ *
+ * A vault counts as served while it answers some client at least every 1.5 s. A drill fails if a
+ * probe breaks one of these rules for more than 3 s, or 5 s in vault-moved:
+ * - While both vaults accept writes, some node is ready. The status answers, and reports no missing
+ *   leader or majority, and no stopped writes.
+ * - While one vault accepts writes, some node passes /readyz or /emergencyz.
+ * - While a vault accepts no writes, the status says neither "all is well" nor "writes go on".
+ * - While neither vault answers ordinary reads, no node is ready.
  */
 #include "common/names.h"
 #include "tests/drills/drill.h"

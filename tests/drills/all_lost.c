@@ -1,6 +1,13 @@
 /*
  * Implements the drill all-lost, which destroys the data of every node under load and restores the
  * cluster from its archive. The archiver dies with the nodes, which loses the most writes.
+ *
+ * After the base backup, the drill creates a principal with a custom role, removes a role
+ * assignment and a client secret, revokes a certificate, and purges a secret. The loss follows 30
+ * to 40 s later. The restore must reach a time at most 30 s before it, with all of those changes.
+ * All nodes must then vote, the archiver must work again, and no call may fail or wait for more
+ * than 30 s. Key operations are not checked, and neither are the restored cluster's answers about
+ * secrets that clients used during the lost seconds.
  */
 #include "common/os/datetime.h"
 #include "common/os/os.h"

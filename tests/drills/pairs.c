@@ -2,6 +2,11 @@
  * Runs one round with two faults: the second begins up to 4 s after the first, and they are repaired
  * one after the other. A fault only declares its damage. This file applies the sum of both, so that
  * repairing one fault never ends the other.
+ *
+ * The first repair comes after 12 s, and the second 4 s later. While a majority fails to serve,
+ * each repair waits for up to 45 s more, so that it does not hide the outage. Within two minutes of
+ * the last repair, all nodes must vote and have caught up, the serving nodes must be ready, and all
+ * streams must write.
  */
 #include "tests/drills/dns.h"
 #include "tests/drills/faults.h"

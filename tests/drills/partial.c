@@ -1,6 +1,17 @@
 /*
  * Defines the drills in which a link or a disk fails while the nodes keep running, and the drill in
  * which one site survives alone. drills.c has their limits.
+ *
+ * No call may fail in these drills, except for the writes in emergency-reads. They also check the
+ * following:
+ * - link-cut, link-cut-degraded: the leaders of both vaults gather in one region, and only its
+ *   nodes are ready. The cut link also carries the clients' traffic, and the witness relays no
+ *   calls. The other region's clients therefore count as cut off: their outage has no limit, but
+ *   their histories are checked, and they must write again after the repair.
+ * - disk-hung: only the node with that disk is unready, and it survives.
+ * - emergency-reads: east serves logins and reads, but no write or quorum read. /emergencyz
+ *   succeeds there, and /readyz fails. Answers that are marked as emergency reads are left out of
+ *   the linearizability check; in any other drill, such an answer is a failure.
  */
 #include "tests/drills/drill.h"
 #include "tests/drills/slow_disk.h"

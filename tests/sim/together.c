@@ -2,6 +2,12 @@
  * Injects the same fault on all nodes at once. Seeds with plan.together have no other faults, so
  * each episode can be checked against limits on elections and on the time without reads. Seeds with
  * plan.topology get such episodes among their other faults, and without these limits.
+ *
+ * A disk fault must cause no election, and no gap in linearizable reads longer than an election
+ * timeout. There is one exception: a leader whose full store has cost it its view of the metadata
+ * group may hand over to a node that has one. If the logs are full too, OUTAGE_US then applies,
+ * because the successor must commit an entry before it serves. A fault that removes the leader may
+ * cause ELECTIONS_MAX elections for each group, and reads must return within OUTAGE_US.
  */
 #include "tests/sim/parts.h"
 

@@ -1,6 +1,11 @@
 """test_lasting.py KLUISD KLUIS SERVICE: keeps three clients running through the manual's maintenance procedures.
 
-The clients are a C service (lasting_service.c), `kluis agent` and an HTTPS client. tests/drills.md describes the drill.
+The clients are a C service (lasting_service.c), `kluis agent` and an HTTPS client. They start once, and log in as a
+service principal. After each of STEPS the test writes a new value, which every client must see.
+
+The test also fails if a call of the service fails, or if the agent prints anything except `ready` and `wrote`. The
+HTTPS client logs in after status 401, and tries the next node after 503 or a lost connection. It must get no other
+error, and an answer at least every two minutes.
 """
 import contextlib
 import http.client
