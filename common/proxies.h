@@ -10,6 +10,8 @@
  *       source | destination | source port (2) | destination port (2) | optional fields
  *
  * X-Forwarded-For is an HTTP header to which each proxy appends the address of its own client.
+ * An element is an IPv4 or IPv6 address with an optional port. Login throttling counts a client
+ * that its proxy has not reported towards that proxy.
  */
 #ifndef KL_PROXIES_H
 #define KL_PROXIES_H
