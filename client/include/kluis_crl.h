@@ -22,8 +22,9 @@ struct kluis_crl_entry {
      * the same key and are still valid. Revoke those too. */
     uint32_t same_key_versions;
     /* After a revocation by serial number: the number names no key of the authority. The revocation
-     * then has no effect, except for the old certificates that deploy/docs/upgrading.md
-     * describes. */
+     * then has no effect, unless a release below feature level 17 signed the certificate. The
+     * serial number of such a certificate never names a key, but revoking it works. If a version of
+     * the authority was purged, that call stores the entry and then fails. */
     bool unknown_signer;
 };
 

@@ -36,7 +36,7 @@ KLUIS_API enum kluis_status kluis_version_delete(struct kluis_client *client, co
 /* Soft-deletes all but the newest `keep` (1 to 100,000) versions. Blocks; this takes several
  * requests, and timeout_ms applies to each. Stores the number of deleted versions in *deleted,
  * unless that is NULL, even after a failure. Returns KLUIS_UNIMPLEMENTED if the cluster has not
- * stored the order of the newest versions (deploy/docs/upgrading.md). */
+ * stored the order of the newest versions, because they were written below feature level 3. */
 KLUIS_API enum kluis_status kluis_version_keep_newest(struct kluis_client *client, const char *kind,
                                                       const char *vault, const char *name,
                                                       uint32_t keep, uint32_t timeout_ms,
