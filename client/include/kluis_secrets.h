@@ -81,9 +81,9 @@ KLUIS_API enum kluis_status kluis_secret_list_versions(struct kluis_client *clie
                                                        uint32_t timeout_ms,
                                                        struct kluis_secret_list **out);
 
-/* Lists up to n (1 to 1,000) of a secret's newest versions, newest first, in a single page. Versions
- * that were written below feature level 3 have no stored order. The library then reads and sorts
- * the whole list, within the one timeout. Blocks for up to timeout_ms. Free *out with
+/* Lists up to n (1 to 1,000) of a secret's newest versions, newest first, in a single page.
+ * Versions that were written below feature level 3 have no stored order. The library then reads and
+ * sorts the whole list, within the one timeout. Blocks for up to timeout_ms. Free *out with
  * kluis_secret_list_free(). */
 KLUIS_API enum kluis_status kluis_secret_list_newest(struct kluis_client *client, const char *vault,
                                                      const char *name, uint32_t n,
