@@ -12,17 +12,23 @@
 
 #include <limits.h>
 #include <netdb.h>
+#include <openssl/err.h>
+#include <openssl/ssl.h>
+#include <signal.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
+#include <sys/socket.h>
+#include <unistd.h>
 
 enum { ADDRESSES_MAX = 2 * KL_CLI_ENDPOINTS_MAX, DOMAIN_MAX = 200, HTTPS_PORT = 443 };
 
 struct places {
     struct kl_cli *cli;
     const char *domain;
-    const char *port; /* a suffix such as ":8443", or "" for port 443 */
-    const char *ca;   /* the absolute path of the CA file */
+    const char *port;     /* a suffix such as ":8443", or "" for port 443 */
+    unsigned port_number; /* 0 means 443 */
+    const char *ca;       /* the absolute path of the CA file for HTTPS, or NULL if there is none */
     const char *vault;
     struct { /* The settings that a node reported; all NULL or 0 if no node answered. */
         const char *domain, *tenant, *subscription, *location;
@@ -149,6 +155,167 @@ static const char *ask_node(struct places *p)
     }
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return why;
+}
+
+/* ---------------------------------------------------------------- the CA for HTTPS */
+
+/* The HTTPS certificate may come from another CA than the one that the kluis command trusts. It is
+ * fetched with a TLS handshake, over which nothing else is sent. */
+struct https_ca {
+    const char *file;   /* NULL if no file on this machine verifies the certificate. */
+    const char *issuer; /* The name of the CA at which the server's chain ends. */
+};
+
+enum { HANDSHAKE_WAIT_S = 2, ISSUER_LEN = 256 };
+
+/* Returns a connected socket whose reads and writes time out, or -1. */
+static int connect_to(const char *address, const char *port)
+{
+    const struct addrinfo hints = {.ai_socktype = SOCK_STREAM,
+                                   .ai_flags = AI_NUMERICHOST | AI_NUMERICSERV};
+    const struct timeval wait = {.tv_sec = HANDSHAKE_WAIT_S};
+    struct addrinfo *to;
+    int fd;
+
+    if (getaddrinfo(address, port, &hints, &to) != 0) {
+        return -1;
+    }
+    fd = socket(to->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    if (fd >= 0 && (setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &wait, sizeof wait) != 0 ||
+                    setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &wait, sizeof wait) != 0 ||
+                    connect(fd, to->ai_addr, to->ai_addrlen) != 0)) {
+        (void)close(fd);
+        fd = -1;
+    }
+    freeaddrinfo(to);
+    return fd;
+}
+
+/* Returns the unverified chain that a server presents for a host name, or NULL. */
+static STACK_OF(X509) * fetch_chain(int fd, char *name)
+{
+    SSL_CTX *ctx = SSL_CTX_new(TLS_client_method());
+    SSL *ssl = ctx == NULL ? NULL : SSL_new(ctx);
+    void (*const before)(int) = signal(SIGPIPE, SIG_IGN);
+    STACK_OF(X509) *chain = NULL;
+
+    if (ssl != NULL && SSL_set_fd(ssl, fd) == 1 && SSL_set_tlsext_host_name(ssl, name) == 1 &&
+        SSL_connect(ssl) == 1 && sk_X509_num(SSL_get_peer_cert_chain(ssl)) > 0) {
+        chain = X509_chain_up_ref(SSL_get_peer_cert_chain(ssl));
+        (void)SSL_shutdown(ssl);
+    }
+    (void)signal(SIGPIPE, before);
+    SSL_free(ssl);
+    SSL_CTX_free(ctx);
+    return chain;
+}
+
+/* Returns true if the chain ends at a CA in the file. Dates do not affect the choice of a file. */
+static bool verifies(const char *ca_file, STACK_OF(X509) * chain)
+{
+    X509_STORE *store = kl_cli_must(X509_STORE_new());
+    X509_STORE_CTX *check = kl_cli_must(X509_STORE_CTX_new());
+    const bool ok = X509_STORE_load_file(store, ca_file) == 1 &&
+                    X509_STORE_set_flags(store, X509_V_FLAG_NO_CHECK_TIME) == 1 &&
+                    X509_STORE_CTX_init(check, store, sk_X509_value(chain, 0), chain) == 1 &&
+                    X509_verify_cert(check) == 1;
+
+    X509_STORE_CTX_free(check);
+    X509_STORE_free(store);
+    return ok;
+}
+
+/* Returns the first CA file that verifies the chain, or NULL. */
+static const char *verifying_file(struct kl_cli *cli, const char *cluster_ca,
+                                  STACK_OF(X509) * chain)
+{
+    const char *const files[] = {
+        cluster_ca,
+        kl_cli_env(cli, "SSL_CERT_FILE"),
+        kl_cli_env(cli, "REQUESTS_CA_BUNDLE"),
+        kl_cli_env(cli, "NODE_EXTRA_CA_CERTS"),
+        "/etc/ssl/certs/ca-certificates.crt", /* Debian, Ubuntu, Alpine and Arch */
+        "/etc/pki/tls/certs/ca-bundle.crt",   /* Fedora and Red Hat */
+        "/etc/ssl/ca-bundle.pem",             /* SUSE */
+        X509_get_default_cert_file(),
+    };
+
+    for (size_t i = 0; i < sizeof files / sizeof files[0]; i++) {
+        if (files[i] != NULL && verifies(files[i], chain)) {
+            return files[i];
+        }
+    }
+    return NULL;
+}
+
+/* Fetches the certificate for the login host from an IP address. Returns false if no TLS server
+ * answers there. */
+static bool ask_address(const struct places *p, const char *address, unsigned port,
+                        struct https_ca *out)
+{
+    struct kl_cli *cli = p->cli;
+    const int fd = connect_to(address, kl_cli_format(cli, "%u", port));
+    STACK_OF(X509) *chain =
+        fd < 0 ? NULL : fetch_chain(fd, kl_cli_format(cli, "login.%s", p->domain));
+    const bool answered = chain != NULL;
+
+    if (answered) {
+        char *issuer = kl_cli_alloc(cli, ISSUER_LEN);
+
+        /* This function escapes control characters. */
+        (void)X509_NAME_oneline(X509_get_issuer_name(sk_X509_value(chain, sk_X509_num(chain) - 1)),
+                                issuer, ISSUER_LEN);
+        *out = (struct https_ca){verifying_file(cli, p->ca, chain), issuer};
+    }
+    if (fd >= 0) {
+        (void)close(fd);
+    }
+    sk_X509_pop_free(chain, X509_free);
+    ERR_clear_error();
+    return answered;
+}
+
+/* Asks the first endpoints for the HTTPS certificate, at the clients' port and at the node's. */
+static bool ask_https(const struct places *p, struct https_ca *out)
+{
+    enum { ASKED_MAX = 3 };
+    const unsigned ports[] = {p->port_number == 0 ? HTTPS_PORT : p->port_number, p->node.port};
+    const size_t ports_n = ports[0] == ports[1] ? 1 : 2;
+
+    for (size_t i = 0; i < p->addresses_n && i < ASKED_MAX; i++) {
+        for (size_t k = 0; k < ports_n; k++) {
+            if (ask_address(p, p->addresses[i].text, ports[k], out)) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+/* Replaces the cluster's CA file with the one that verifies the HTTPS certificate. */
+static void choose_ca(struct places *p)
+{
+    struct https_ca found;
+    char absolute[PATH_MAX];
+
+    if (!ask_https(p, &found)) {
+        kl_cli_warn(p->cli,
+                    "kluis: warning: the endpoints do not answer on the HTTPS port, so the HTTPS "
+                    "certificate is assumed to come from the cluster's CA.\n");
+    } else if (found.file == NULL) {
+        kl_cli_warn(
+            p->cli,
+            "kluis: warning: the HTTPS certificate comes from the CA %s, which is neither "
+            "in %s nor trusted by this machine, so the CA variables are left out. Add that "
+            "CA to the system's, or set SSL_CERT_FILE to its PEM file, and run this command "
+            "again. If it is an intermediate CA, append it to the nodes' https_cert_file.\n",
+            found.issuer, p->ca);
+        p->ca = NULL;
+    } else {
+        p->ca = found.file[0] == '/' || realpath(found.file, absolute) == NULL
+                    ? found.file
+                    : kl_cli_strdup(p->cli, absolute);
+    }
 }
 
 /* ---------------------------------------------------------------- domain and addresses */
@@ -290,7 +457,11 @@ static int choose_domain(struct places *p)
         port = port == 0 ? p->node.port : port;
     }
     p->port = port == 0 || port == HTTPS_PORT ? "" : kl_cli_format(cli, ":%u", (unsigned)port);
+    p->port_number = (unsigned)port;
     warn_of_assumptions(p, unknown);
+    if (unknown == NULL) {
+        choose_ca(p);
+    }
     return KL_CLI_OK;
 }
 
@@ -338,10 +509,11 @@ static json_t *cloud(const struct places *p)
 
 static json_t *variables(const struct places *p)
 {
-    json_t *out = kl_cli_must(json_pack(
-        "{s:s, s:s, s:s, s:s, s:s, s:s}", "REQUESTS_CA_BUNDLE", p->ca, "NODE_EXTRA_CA_CERTS", p->ca,
-        "SSL_CERT_FILE", p->ca, "AZURE_AUTHORITY_HOST", host(p, "login"), "AZURE_TENANT_ID", "adfs",
-        "ARM_METADATA_HOSTNAME", kl_cli_format(p->cli, "management.%s%s", p->domain, p->port)));
+    json_t *out = kl_cli_must(
+        json_pack("{s:s*, s:s*, s:s*, s:s, s:s, s:s}", "REQUESTS_CA_BUNDLE", p->ca,
+                  "NODE_EXTRA_CA_CERTS", p->ca, "SSL_CERT_FILE", p->ca, "AZURE_AUTHORITY_HOST",
+                  host(p, "login"), "AZURE_TENANT_ID", "adfs", "ARM_METADATA_HOSTNAME",
+                  kl_cli_format(p->cli, "management.%s%s", p->domain, p->port)));
 
     if (p->node.tenant != NULL && p->node.tenant[0] != '\0') {
         kl_cli_put(out, "ARM_TENANT_ID", kl_cli_text(p->node.tenant));

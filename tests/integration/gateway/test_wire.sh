@@ -185,3 +185,18 @@ kluis az-env --domain other.example --https-port 443 --shell >/dev/null 2>said
 grep -qF 'serves kluis.localhost' said || fail "no warning about the domain: $(cat said)"
 echo wrong >wrong.token
 refused 2 'Give --domain' kluis az-env --token-file wrong.token
+
+# ---- az-env names the CA file that verifies the HTTPS certificate, also after a company's was installed
+unset SSL_CERT_FILE REQUESTS_CA_BUNDLE NODE_EXTRA_CA_CERTS
+ca_of() { kluis az-env --query 'environment.REQUESTS_CA_BUNDLE || `"none"`' "$@" 2>said; }
+is "$KLUIS_CA_FILE" ca_of
+new_key=(-newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc)
+openssl req -x509 "${new_key[@]}" -keyout root.key -out root.crt -subj '/CN=Company root' 2>/dev/null
+openssl req -x509 "${new_key[@]}" -keyout node/https.key -out node/https.crt -subj /CN=company -CA root.crt -CAkey root.key \
+    -addext 'subjectAltName = DNS:login.kluis.localhost' 2>/dev/null
+"$kluisd" --reload "$pid"
+is none ca_of
+grep -qF 'comes from the CA /CN=Company root' said || fail "no warning about the CA: $(cat said)"
+SSL_CERT_FILE=root.crt is "$PWD/root.crt" ca_of
+cat "$KLUIS_CA_FILE" root.crt >both.crt
+is "$PWD/both.crt" ca_of --ca-file both.crt
