@@ -38,11 +38,8 @@ static int show(struct kl_cli *cli, void *response, const Kluis__V1__PrincipalGr
 }
 
 /* Sends a change whose response is not printed. */
-static int change(struct kl_cli *cli, const struct kl_method *method, const void *request)
+static int finish(struct kl_cli *cli, enum kluis_status st, void *response)
 {
-    void *response = NULL;
-    enum kluis_status st = kl_cli_rpc(cli, method, request, NULL, 0, &response);
-
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
 }
@@ -107,6 +104,15 @@ static void add_groups(struct kl_cli *cli, json_t *list, const void *answer)
     }
 }
 
+/* Works like kl_cli_pages() for a request whose field *member may be the name of a service. */
+static enum kluis_status member_pages(struct kl_cli *cli, const struct kl_cli_pages *pages,
+                                      char **member, json_t **out)
+{
+    enum kluis_status st = kl_cli_pages(cli, pages, out);
+
+    return kl_cli_find_service(cli, member, &st) ? kl_cli_pages(cli, pages, out) : st;
+}
+
 int kl_cli_group_list(struct kl_cli *cli)
 {
     static const struct kl_cli_column rows[] = {
@@ -121,18 +127,24 @@ int kl_cli_group_list(struct kl_cli *cli)
         offsetof(Kluis__V1__PrincipalGroupListResponse, next_page_token),
         add_groups,
     };
+    json_t *list = NULL;
+    enum kluis_status st;
 
     message.member = kl_cli_pb(cli->args.text[KL_OPT_MEMBER]);
-    return kl_cli_print_pages(cli, &pages, KL_CLI_COLUMNS(rows));
+    st = member_pages(cli, &pages, &message.member, &list);
+    return st == KLUIS_OK ? kl_cli_print(cli, list, KL_CLI_COLUMNS(rows)) : kl_cli_failed(cli, st);
 }
 
 int kl_cli_group_delete(struct kl_cli *cli)
 {
     Kluis__V1__PrincipalGroupDeleteRequest message =
         KLUIS__V1__PRINCIPAL_GROUP_DELETE_REQUEST__INIT;
+    void *response = NULL;
+    enum kluis_status st;
 
     message.group = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL_GROUP]);
-    return change(cli, KL_RPC(PrincipalGroups, Delete), &message);
+    st = kl_cli_rpc(cli, KL_RPC(PrincipalGroups, Delete), &message, NULL, 0, &response);
+    return finish(cli, st, response);
 }
 
 /* ---------------------------------------------------------------- members */
@@ -141,10 +153,13 @@ static int change_member(struct kl_cli *cli, const struct kl_method *method)
 {
     Kluis__V1__PrincipalGroupMemberRequest message =
         KLUIS__V1__PRINCIPAL_GROUP_MEMBER_REQUEST__INIT;
+    void *response = NULL;
+    enum kluis_status st;
 
     message.group = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL_GROUP]);
     message.member = kl_cli_pb(cli->args.text[KL_OPT_MEMBER]);
-    return change(cli, method, &message);
+    st = kl_cli_principal_rpc(cli, method, &message, &message.member, &response);
+    return finish(cli, st, response);
 }
 
 int kl_cli_group_member_add(struct kl_cli *cli)
@@ -186,7 +201,7 @@ static enum kluis_status find_members(struct kl_cli *cli, json_t **out)
 
     message.group = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL_GROUP]);
     message.member = kl_cli_pb(cli->args.text[KL_OPT_MEMBER]);
-    return kl_cli_pages(cli, &pages, out);
+    return member_pages(cli, &pages, &message.member, out);
 }
 
 int kl_cli_group_member_list(struct kl_cli *cli)

@@ -7,9 +7,11 @@
 #include "client/cli/output/output.h"
 #include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
+#include "common/names.h"
 
 #include <stddef.h>
 #include <string.h>
+#include <strings.h>
 
 static const struct kl_cli_column one[] = {
     {"Name", "name"},
@@ -171,6 +173,116 @@ int kl_cli_principal_create(struct kl_cli *cli)
                           : kl_cli_failed(cli, st);
 }
 
+/* ---------------------------------------------------------------- a service's name */
+
+/* The cluster knows a service only by its id and client id, because several services may have the
+ * same name. The name is therefore looked up only after the cluster has found nothing, so ids and the
+ * names of users and groups take precedence. */
+
+enum { IDS_SHOWN_MAX = 5 };
+
+/* The principals that have one name. */
+struct namesakes {
+    const char *name;
+    bool has_user;
+    size_t services_n;
+    const char *ids; /* The ids of the first services, separated by commas. */
+};
+
+static void add_namesakes(struct kl_cli *cli, const Kluis__V1__PrincipalListResponse *page,
+                          struct namesakes *all)
+{
+    for (size_t i = 0; i < page->n_principals; i++) {
+        const Kluis__V1__Principal *p = page->principals[i];
+
+        if (strcasecmp(p->name, all->name) != 0) {
+            continue;
+        }
+        if (strcmp(p->kind, "user") == 0) {
+            all->has_user = true;
+        } else if (all->services_n++ == 0) {
+            all->ids = kl_cli_strdup(cli, p->id);
+        } else if (all->services_n <= IDS_SHOWN_MAX) {
+            all->ids = kl_cli_format(cli, "%s, %s", all->ids, p->id);
+        }
+    }
+}
+
+static enum kluis_status find_namesakes(struct kl_cli *cli, struct namesakes *all)
+{
+    Kluis__V1__PrincipalListRequest message = KLUIS__V1__PRINCIPAL_LIST_REQUEST__INIT;
+    enum kluis_status st;
+
+    message.page_size = KL_PAGE_MAX;
+    do {
+        void *answer = NULL;
+
+        st = kl_cli_rpc(cli, KL_RPC(Principals, List), &message, NULL, 0, &answer);
+        if (st == KLUIS_OK) {
+            const Kluis__V1__PrincipalListResponse *page = answer;
+
+            add_namesakes(cli, page, all);
+            message.page_token = kl_cli_strdup(cli, page->next_page_token);
+        }
+        kl_pb_wipe_free(answer, &kl_pb_allocator);
+    } while (st == KLUIS_OK && message.page_token[0] != '\0');
+    return st;
+}
+
+/* Returns true if the last call failed on the field that names a principal. */
+static bool is_unknown_principal(enum kluis_status st)
+{
+    const char *field = kluis_last_field();
+
+    return st == KLUIS_NOT_FOUND && (strcmp(field, "id") == 0 || strcmp(field, "member") == 0 ||
+                                     strcmp(field, "principal_id") == 0);
+}
+
+bool kl_cli_find_service(struct kl_cli *cli, char **who, enum kluis_status *st)
+{
+    struct namesakes all = {.name = *who};
+    struct kl_cli_cause cause;
+    const char *failure;
+    enum kluis_status listed;
+
+    /* An id is never read as a name, or a service could stand in for a deleted principal. */
+    if (!is_unknown_principal(*st) || kl_subscription_check(*who, NULL) == KL_OK) {
+        return false;
+    }
+    cause = kl_cli_last_cause();
+    failure = kl_cli_strdup(cli, kluis_last_error());
+    listed = find_namesakes(cli, &all);
+    if (listed == KLUIS_FORBIDDEN) {
+        failure = kl_cli_format(cli,
+                                "%s; finding a service by its name needs the permission "
+                                "principals/read at /, so give its client id",
+                                failure);
+    } else if (listed != KLUIS_OK) {
+        *st = listed;
+        return false;
+    } else if (!all.has_user && all.services_n == 1) {
+        *who = kl_cli_pb(all.ids);
+        return true;
+    } else if (!all.has_user && all.services_n != 0) {
+        *st = KLUIS_INVALID_ARGUMENT;
+        (void)snprintf(cause.reason, sizeof cause.reason, "%s", kluis_status_name(*st));
+        failure = kl_cli_format(cli, "%zu services have the name %s; give one of their ids: %s%s",
+                                all.services_n, all.name, all.ids,
+                                all.services_n > IDS_SHOWN_MAX ? ", ..." : "");
+    }
+    cli->failure = failure;
+    cli->failure_cause = cause;
+    return false;
+}
+
+enum kluis_status kl_cli_principal_rpc(struct kl_cli *cli, const struct kl_method *method,
+                                       const void *request, char **who, void **out)
+{
+    enum kluis_status st = kl_cli_rpc(cli, method, request, NULL, 0, out);
+
+    return kl_cli_find_service(cli, who, &st) ? kl_cli_rpc(cli, method, request, NULL, 0, out) : st;
+}
+
 /* ---------------------------------------------------------------- show, update, delete */
 
 enum kluis_status kl_cli_principal_get(struct kl_cli *cli, const char *who,
@@ -181,7 +293,7 @@ enum kluis_status kl_cli_principal_get(struct kl_cli *cli, const char *who,
     enum kluis_status st;
 
     message.id = kl_cli_pb(who);
-    st = kl_cli_rpc(cli, KL_RPC(Principals, Get), &message, NULL, 0, &response);
+    st = kl_cli_principal_rpc(cli, KL_RPC(Principals, Get), &message, &message.id, &response);
     *out = response;
     return st;
 }
@@ -276,7 +388,7 @@ int kl_cli_principal_update(struct kl_cli *cli)
     message.password = kl_cli_pb(password);
     message.set_disabled = cli->args.given[KL_OPT_ENABLED];
     message.disabled = cli->args.number[KL_OPT_ENABLED] == 0;
-    st = kl_cli_rpc(cli, KL_RPC(Principals, Update), &message, NULL, 0, &response);
+    st = kl_cli_principal_rpc(cli, KL_RPC(Principals, Update), &message, &message.id, &response);
     r = response;
     code = show(cli, st, response, r == NULL ? NULL : r->principal);
     if (st == KLUIS_FORBIDDEN && password != NULL) {
@@ -292,7 +404,7 @@ int kl_cli_principal_delete(struct kl_cli *cli)
     enum kluis_status st;
 
     message.id = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL]);
-    st = kl_cli_rpc(cli, KL_RPC(Principals, Delete), &message, NULL, 0, &response);
+    st = kl_cli_principal_rpc(cli, KL_RPC(Principals, Delete), &message, &message.id, &response);
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
 }
@@ -429,7 +541,8 @@ int kl_cli_credential_add(struct kl_cli *cli)
     message.id = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL]);
     message.name = kl_cli_pb(cli->args.text[KL_OPT_DISPLAY_NAME]);
     message.expires_ms = cli->args.number[KL_OPT_EXPIRES] * 1000;
-    st = kl_cli_rpc(cli, KL_RPC(Principals, AddCredential), &message, NULL, 0, &response);
+    st = kl_cli_principal_rpc(cli, KL_RPC(Principals, AddCredential), &message, &message.id,
+                              &response);
     r = response;
     return st == KLUIS_OK ? show_secret(cli, response, r->principal, r->secret, NULL)
                           : kl_cli_failed(cli, st);
@@ -447,7 +560,8 @@ static int revoke_credential(struct kl_cli *cli, bool federated)
     message.id = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL]);
     message.credential_id = kl_cli_pb(cli->args.text[KL_OPT_KEY_ID]);
     message.federated = federated ? &named : NULL;
-    st = kl_cli_rpc(cli, KL_RPC(Principals, RevokeCredential), &message, NULL, 0, &response);
+    st = kl_cli_principal_rpc(cli, KL_RPC(Principals, RevokeCredential), &message, &message.id,
+                              &response);
     if (st == KLUIS_UNIMPLEMENTED) {
         return kl_cli_complain(cli, kl_cli_failed(cli, st),
                                "the credential was not removed; remove it without --revoke-tokens, "
@@ -483,7 +597,8 @@ int kl_cli_credential_remove(struct kl_cli *cli)
     }
     message.id = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL]);
     message.credential_id = kl_cli_pb(cli->args.text[KL_OPT_KEY_ID]);
-    st = kl_cli_rpc(cli, KL_RPC(Principals, RemoveCredential), &message, NULL, 0, &response);
+    st = kl_cli_principal_rpc(cli, KL_RPC(Principals, RemoveCredential), &message, &message.id,
+                              &response);
     r = response;
     return show(cli, st, response, r == NULL ? NULL : r->principal);
 }

@@ -1,4 +1,5 @@
 /* Implements the `kluis role definition` and `kluis role assignment` commands. */
+#include "client/cli/access/access.h"
 #include "client/cli/commands.h"
 #include "client/cli/rpc/rpc.h"
 
@@ -431,6 +432,19 @@ static json_t *assignment_json(const struct kluis_role_assignment *a)
     return out;
 }
 
+/* Works like kl_cli_find_service(), and replaces the value of --assignee. Returns true at most once,
+ * because the new value is an id. */
+static bool assignee_is_service(struct kl_cli *cli, enum kluis_status *st)
+{
+    char *who = kl_cli_pb(cli->args.text[KL_OPT_ASSIGNEE]);
+
+    if (!kl_cli_find_service(cli, &who, st)) {
+        return false;
+    }
+    cli->args.text[KL_OPT_ASSIGNEE] = who;
+    return true;
+}
+
 int kl_cli_assignment_create(struct kl_cli *cli)
 {
     static const struct kl_cli_column one[] = {
@@ -442,11 +456,14 @@ int kl_cli_assignment_create(struct kl_cli *cli)
         {"Created", "createdOn"},
     };
     struct kluis_role_assignment_list *made = NULL;
+    const char *const *text = cli->args.text;
     json_t *out;
-    enum kluis_status st =
-        kluis_role_assign(cli->client, cli->args.text[KL_OPT_ASSIGNEE], cli->args.text[KL_OPT_ROLE],
-                          cli->args.text[KL_OPT_SCOPE], 0, &made);
+    enum kluis_status st;
 
+    do {
+        st = kluis_role_assign(cli->client, text[KL_OPT_ASSIGNEE], text[KL_OPT_ROLE],
+                               text[KL_OPT_SCOPE], 0, &made);
+    } while (assignee_is_service(cli, &st));
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
@@ -634,7 +651,7 @@ int kl_cli_assignment_list(struct kl_cli *cli)
                                                 {"ROLE", "roleDefinitionName"},
                                                 {"SCOPE", "scope"},
                                                 {"ID", "id"}};
-    const char *assignee = kl_cli_pb(cli->args.text[KL_OPT_ASSIGNEE]);
+    const bool has_assignee = kl_cli_pb(cli->args.text[KL_OPT_ASSIGNEE])[0] != '\0';
     struct selection s = {.below = true};
     enum kluis_status st;
     int code = read_scope(cli, &s.scope);
@@ -645,9 +662,12 @@ int kl_cli_assignment_list(struct kl_cli *cli)
     s.asked = s.scope;
     s.above = s.scope != NULL && cli->args.given[KL_OPT_INCLUDE_INHERITED];
     s.found = kl_cli_must(json_array());
-    st = s.above ? find_inherited(cli, &s) : find_assignments(cli, &s, assignee);
+    do {
+        st = s.above ? find_inherited(cli, &s)
+                     : find_assignments(cli, &s, cli->args.text[KL_OPT_ASSIGNEE]);
+    } while (assignee_is_service(cli, &st));
     /* Without an assignee, the list already has the assignments of all groups. */
-    if (st == KLUIS_OK && assignee[0] != '\0' && cli->args.given[KL_OPT_INCLUDE_GROUPS]) {
+    if (st == KLUIS_OK && has_assignee && cli->args.given[KL_OPT_INCLUDE_GROUPS]) {
         st = find_in_groups(cli, &s);
     }
     if (st != KLUIS_OK) {
@@ -678,8 +698,11 @@ int kl_cli_assignment_delete(struct kl_cli *cli)
                                "--ids (see kluis role assignment list)");
     }
     list = kl_cli_must(json_array());
-    st = find_assignments(cli, &(struct selection){.scope = scope, .asked = scope, .found = list},
-                          cli->args.text[KL_OPT_ASSIGNEE]);
+    do {
+        st = find_assignments(cli,
+                              &(struct selection){.scope = scope, .asked = scope, .found = list},
+                              cli->args.text[KL_OPT_ASSIGNEE]);
+    } while (assignee_is_service(cli, &st));
     if (st == KLUIS_OK && json_array_size(list) == 0) {
         json_decref(list);
         return kl_cli_complain(cli, KL_CLI_NOT_FOUND,

@@ -7,6 +7,7 @@
 #include "client/cli/vaults/vaults.h"
 
 #include <string.h>
+#include <strings.h>
 
 static const struct kl_cli_column rows[] = {{"PRINCIPALID", "objectId"},
                                             {"SECRETS", "permissions.secrets"},
@@ -27,6 +28,24 @@ static const enum kl_cli_opt principal_options[] = {KL_OPT_OBJECT_ID, KL_OPT_SPN
                                                     KL_OPT_PRINCIPAL_GROUP};
 enum { PRINCIPAL_OPTIONS_N = sizeof principal_options / sizeof principal_options[0] };
 
+/* Checks a principal that was found by its name against the kind that the option implies. Released
+ * scripts may name a user with --spn, so that is only a warning. */
+static int check_kind(struct kl_cli *cli, const char *who, const Kluis__V1__Principal *p)
+{
+    const bool user = strcmp(p->kind, "user") == 0;
+
+    if (strcasecmp(who, p->name) != 0 || user == cli->args.given[KL_OPT_UPN]) {
+        return KL_CLI_OK;
+    }
+    return user
+               ? kl_cli_complain(cli, KL_CLI_OK,
+                                 "warning: %s names a user; for a service with that name, give its "
+                                 "client id",
+                                 who)
+               : kl_cli_complain(cli, KL_CLI_NOT_FOUND,
+                                 "NOT_FOUND: %s is a service, not a user; name it with --spn", who);
+}
+
 /* Sets *out to the principal id given by --object-id, or looked up from --spn, --upn or --group. The
  * text is valid until the command ends. */
 static int read_principal(struct kl_cli *cli, const char **out)
@@ -35,6 +54,7 @@ static int read_principal(struct kl_cli *cli, const char **out)
     const char *who = NULL;
     size_t given = 0;
     enum kluis_status st;
+    int code;
 
     for (size_t i = 0; i < PRINCIPAL_OPTIONS_N; i++) {
         given += cli->args.given[principal_options[i]];
@@ -58,8 +78,9 @@ static int read_principal(struct kl_cli *cli, const char **out)
         return kl_cli_failed(cli, st);
     }
     *out = kl_cli_strdup(cli, r->principal->id);
+    code = check_kind(cli, who, r->principal);
     kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
-    return KL_CLI_OK;
+    return code;
 }
 
 /* ---------------------------------------------------------------- set */

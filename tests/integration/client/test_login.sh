@@ -171,6 +171,34 @@ kluis role assignment delete --assignee ann@example.org --role Signer --scope /
 kluis role definition delete --name Signer
 is 'Key Vault Secrets Officer' kluis role assignment list --assignee ann@example.org --query '[].roleDefinitionName'
 
+# ---- a service's name stands for it, unless it also means something else
+service shop
+shop=$(field id shop)
+is "$shop" kluis role assignment create --assignee Shop --role Reader --scope "$scope" --query principalId
+is Reader kluis role assignment list --assignee shop --scope "$scope" --include-inherited --include-groups --query '[].roleDefinitionName'
+kluis role assignment delete --assignee shop --role Reader --scope "$scope"
+is "$shop" kluis vault set-policy -n bare --spn shop --secret-permissions get --query objectId
+fails 3 'shop is a service, not a user' kluis vault delete-policy -n bare --upn shop
+kluis group create -n staff -o none
+kluis group member add --group staff --member shop
+is true kluis group member check --group staff --member shop --query value
+is staff kluis group list --member shop --query '[].name'
+kluis principal credential add --id shop -o none 2>err
+kluis role assignment create --assignee plain --role Owner --scope "$scope" -o none
+fails 3 'needs the permission principals/read' as plain kluis role assignment create --assignee shop --role Reader --scope "$scope"
+service shop
+fails 7 '2 services have the name shop' kluis principal delete --id shop
+user=$(kluis principal create -n shop --kind user --query id)
+is "$user" kluis principal show --id shop --query id
+kluis principal delete --id "$(field id shop)"
+fails 3 'member' kluis group member remove --group staff --member shop # The user is no member, and the service stays one.
+is "$shop" kluis group member list --group staff --query '[].id'
+service staff
+is "$(kluis group show --group staff --query id)" kluis role assignment create --assignee staff --role Reader --scope / --query principalId
+service "$(field id shop)"
+fails 3 'no principal has this id' kluis principal show --id "$(field id shop)"
+kluis principal delete --id staff
+
 # ---- federated tokens
 openssl genrsa -out issuer.key 2048 2>/dev/null
 printf '{"keys":[{"kty":"RSA","alg":"RS256","kid":"one","e":"AQAB","n":"%s"}]}' "$(openssl rsa -in issuer.key -noout -modulus |
