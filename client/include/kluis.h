@@ -6,11 +6,18 @@
  *
  * - Any thread may call any function. Strings are UTF-8 and NUL-terminated.
  * - A client works only in the process that opened it. After fork(), calls on an inherited client
- *   return KLUIS_CLOSED at once; the child closes it and opens its own.
+ *   return KLUIS_CLOSED at once; the child closes it and opens its own. A child that is forked
+ *   inside a callback must not return from it.
+ * - fork() waits until the library's calls have left OpenSSL. It cannot wait for the program's own
+ *   use of OpenSSL. If that began before libkluis was loaded with dlopen(), it includes the end of
+ *   a thread that has made calls.
+ * - An open client has two threads, and one more for each host name that it is resolving. They
+ *   block all signals except faults. The library installs no signal handler.
  * - Arguments are borrowed only until the function returns. Outputs are written only on KLUIS_OK.
  * - The caller owns each result. Everything that a result points to is freed with it.
  * - timeout_ms covers the whole call, including retries. 0 means the client's default, and the
- *   maximum is 60,000.
+ *   maximum is 60,000. A read that the nodes refuse until then returns the last refusal, or
+ *   KLUIS_TIMEOUT if a node had time to answer but did not.
  * - Reads are linearizable unless kluis_options.read or kluis_call_options.read says otherwise,
  *   or the cache (kluis_cache.h) or an emergency read (kluis_emergency_seen()) answers them.
  * - A write carries a request id, so it is applied at most once however often it is retried. After
@@ -143,7 +150,8 @@ struct kluis_options {
     const char *token;   /* bearer token; copied, wiped on close */
     uint32_t timeout_ms; /* default timeout of a call; 0 = 30,000 */
     /* Disables retries, and implies `brief`. A call still logs in again if its token is refused,
-     * and a login still goes to the leader, but the call fails if that login fails. */
+     * and a login still goes to the leader, but the call fails if that login fails. The
+     * client never asks for forwarding, and accepts the first emergency read that is offered. */
     bool no_wait;
     struct kluis_read read; /* the default consistency of reads */
     /* Set this in programs that make only a few calls. By default, the client periodically
@@ -230,7 +238,8 @@ KLUIS_API void kluis_settings_free(struct kluis_settings *settings);
  * kluis_close(), and then frees the client. Only callbacks may start a function meanwhile. After
  * kluis_loop_fd(), it runs the pending callbacks itself, on the calling thread. No thread or
  * descriptor stays behind. In a child process, it only wipes and frees the inherited copy. Accepts
- * NULL. Must not be called from a callback. */
+ * NULL. Must not be called from a callback. If the process cannot load libgcc_s.so.1, as in a
+ * chroot, it waits until a name lookup in progress has ended. */
 KLUIS_API void kluis_close(struct kluis_client *client);
 
 /* Remains for existing programs; use kluis_call_options.read or kluis_options.read instead. Sets

@@ -170,7 +170,7 @@ static void check_row(const char *page, const char *name)
 
     (void)snprintf(row, sizeof row, "\n| `%s` |", name);
     if (strstr(page, row) == NULL) {
-        fail_msg("client/docs/errors.md has no table row for %s; add its meaning and action", name);
+        fail_msg("client/docs/errors.md has no table row for %s; add its meaning", name);
     }
 }
 
