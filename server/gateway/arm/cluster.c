@@ -1,6 +1,6 @@
 /*
- * Serves the kluis extensions to Azure's API: the placement of a vault, and the status and the
- * checks of the cluster.
+ * Serves the kluis extensions to Azure's API: the placement and the backup status of a vault, and
+ * the status and the checks of the cluster.
  */
 #include "server/gateway/arm/arm.h"
 
@@ -15,6 +15,22 @@ static const char *or_null(const char *text)
     return text[0] == '\0' ? NULL : text;
 }
 
+/* Formats a time like kl_arm_time(), but returns NULL for 0, which means "never". */
+static const char *time_or_null(struct kl_exchange *x, uint64_t ms)
+{
+    return ms == 0 ? NULL : kl_arm_time(x, ms);
+}
+
+static json_t *schedule_json(struct kl_exchange *x, const Kluis__V1__BackupSchedule *s)
+{
+    if (s == NULL) {
+        return json_null();
+    }
+    return json_pack("{s:I, s:I, s:s?, s:s?, s:s?}", "everySeconds", (json_int_t)s->every_s, "keep",
+                     (json_int_t)s->keep, "next", time_or_null(x, s->next_ms), "failed",
+                     time_or_null(x, s->failed_ms), "failure", or_null(s->failure));
+}
+
 void kl_arm_vault_placement(struct kl_exchange *x)
 {
     const Kluis__V1__Vault *v = kl_arm_vault(x);
@@ -27,11 +43,13 @@ void kl_arm_vault_placement(struct kl_exchange *x)
             kl_ip_format(&ip, address);
         }
         kl_gate_answer(x, 200, "",
-                       json_pack("{s:s, s:s?, s:I, s:s, s:s?, s:s?, s:I}", "home", v->location,
-                                 "mirror", or_null(v->mirror), "mirrorLagEntries",
+                       json_pack("{s:s, s:s?, s:I, s:s, s:s?, s:s?, s:I, s:s?, s:o}", "home",
+                                 v->location, "mirror", or_null(v->mirror), "mirrorLagEntries",
                                  (json_int_t)v->mirror_lag, "leaderRegion", v->leader_region,
                                  "leader", or_null(v->leader_node), "clientAddress",
-                                 or_null(address), "sizeBytes", (json_int_t)v->size_bytes));
+                                 or_null(address), "sizeBytes", (json_int_t)v->size_bytes,
+                                 "lastBackup", time_or_null(x, v->last_backup_ms), "backupSchedule",
+                                 schedule_json(x, v->backup)));
     }
 }
 
@@ -141,7 +159,7 @@ static json_t *ask_node(struct kl_exchange *x, const Kluis__V1__NodeStatus *node
                      "witness", node->witness, "standby", node->standby, "drained", node->drained,
                      "answers", answers, "trouble", problem, "problems", problems_json(answer),
                      "version", answer == NULL ? NULL : answer->version, "certificateExpires",
-                     ends_ms == 0 ? NULL : kl_arm_time(x, ends_ms));
+                     time_or_null(x, ends_ms));
 }
 
 /* Adds to each node whether a node that answered is connected to it. That tells a node behind a cut
@@ -300,11 +318,10 @@ static json_t *change_json(struct kl_exchange *x, const Kluis__V1__RegionListRes
 {
     const Kluis__V1__RegionChange *c = list == NULL ? NULL : list->change;
 
-    return c == NULL
-               ? json_null()
-               : json_pack("{s:s, s:s, s:s?, s:s?, s:I}", "action", c->action, "region", c->region,
-                           "started", c->started_ms == 0 ? NULL : kl_arm_time(x, c->started_ms),
-                           "step", or_null(c->step), "stepsLeft", (json_int_t)c->steps_left);
+    return c == NULL ? json_null()
+                     : json_pack("{s:s, s:s, s:s?, s:s?, s:I}", "action", c->action, "region",
+                                 c->region, "started", time_or_null(x, c->started_ms), "step",
+                                 or_null(c->step), "stepsLeft", (json_int_t)c->steps_left);
 }
 
 static json_t *moves_json(struct kl_exchange *x, const Kluis__V1__MoveListResponse *list)
@@ -319,9 +336,8 @@ static json_t *moves_json(struct kl_exchange *x, const Kluis__V1__MoveListRespon
                            m->vault, "fromLocation", m->from_location, "toLocation", m->to_location,
                            "fromGroup", (int)m->from_group, "toGroup", (int)m->to_group, "phase",
                            m->phase, "started", kl_arm_time(x, m->started_ms), "ended",
-                           m->ended_ms == 0 ? NULL : kl_arm_time(x, m->ended_ms), "records",
-                           (json_int_t)m->records, "pausedMs", (json_int_t)m->paused_ms, "detail",
-                           or_null(m->detail)));
+                           time_or_null(x, m->ended_ms), "records", (json_int_t)m->records,
+                           "pausedMs", (json_int_t)m->paused_ms, "detail", or_null(m->detail)));
     }
     return out;
 }

@@ -105,6 +105,15 @@ ask PATCH "/secrets/db/$old" '{"attributes": {"enabled": false}}'
 refuses '403 Forbidden SecretDisabled' disabled POST "$rollback"
 gives 7 '.value | length' GET /secrets/db/versions
 
+# ---- the placement of a vault has its backup status
+placement="$portal$(kluis vault show -n team --query id)/placement?api-version=2023-07-01"
+is 200 fetch "$placement" -H "$auth"
+is '{"lastBackup":null,"backupSchedule":null}' get '{lastBackup, backupSchedule} | tojson'
+kluis vault schedule-backup -n team --every 90m --keep 3 --first 2099-01-01T00:00Z -o none
+is 200 fetch "$placement" -H "$auth"
+is '{"everySeconds":5400,"keep":3,"next":"2099-01-01T00:00:00Z","failed":null,"failure":null}' \
+    get '.backupSchedule | tojson'
+
 # ---- permissions
 id=$(jq -r .appId service)
 service_gets() { # AUDIENCE URL
