@@ -24,6 +24,7 @@ export function h(tag, attributes, ...children) {
 export const link = (text, href) => h('a', { href }, text);
 export const code = (text) => h('code', {}, text);
 export const quiet = (text) => h('span', { class: 'quiet' }, text);
+export const remark = (text) => h('div', { class: 'quiet' }, text);
 export const badge = (text, tone = '') => h('span', { class: `badge ${tone}` }, text);
 export const notice = (text, tone = '') => h('p', { class: `notice ${tone}` }, text);
 export const failure = (error) => h('p', { class: 'notice bad', role: 'alert' }, error.message);
@@ -119,6 +120,9 @@ export const nothing = (text) => h('p', { class: 'nothing' }, text);
 // Removes differences of case. Like the server, it unites both forms of sigma, and İ with i.
 const fold = (text) => text.toLowerCase().replaceAll('ς', 'σ').replaceAll('\u0307', '');
 
+// Gives the spellings of a tag one form: "team: shop" and "team=shop" both become "team:shop".
+const joinTags = (text) => text.replace(/\s*:\s*|\s+=\s+|=/g, ':');
+
 const filters = new Map();
 addEventListener('signedout', () => filters.clear());
 
@@ -132,10 +136,11 @@ export function keptFilter(label) {
 // Returns a table that fetches `pages` on demand.
 //
 //   words    item => searchable text. The list then has a filter, whose words must all occur.
+//   tags     item => its tags, which the filter then finds as they are displayed, or as name=value
 //   search   words => pages from the server. An older node returns all items, so the filter is
 //            applied to these pages too.
 //   tools    shown items => content above the table
-export async function listing({ label, pages, columns, words, search, tools, empty }) {
+export async function listing({ label, pages, columns, words, tags, search, tools, empty }) {
   const kept = keptFilter(label);
   const rows = h('div', { class: 'listing' });
   const state = h('span', { class: 'quiet', role: 'status', tabindex: -1 });
@@ -147,8 +152,10 @@ export async function listing({ label, pages, columns, words, search, tools, emp
   const all = { pages, items: [] };
   let source, wanted, terms;
 
+  const tagTexts = (item) => Object.entries(tags(item) ?? {}).map(([name, value]) => `${name}: ${value}`);
+  const textOf = (item) => (tags ? [words(item), ...tagTexts(item)].map(joinTags).join(' ') : words(item));
   const matching = () => source.items.filter((item) =>
-    terms.every((term) => fold(words(item)).includes(fold(term))));
+    terms.every((term) => fold(textOf(item)).includes(fold(term))));
 
   async function read(from) {
     const needed = () => from === source && !from.ended && matching().length <= wanted;
@@ -188,7 +195,7 @@ export async function listing({ label, pages, columns, words, search, tools, emp
 
   async function apply(delayMs) {
     kept.text = filter.value;
-    terms = filter.value.match(/[^\s\p{Cc}]+/gu) ?? [];
+    terms = (tags ? joinTags(filter.value) : filter.value).match(/[^\s\p{Cc}]+/gu) ?? [];
     const local = !search || terms.length === 0 || (all.ended && !all.error);
     const from = (source = local ? all : { pages: search(terms), items: [] });
     if (!local) await new Promise((resolve) => setTimeout(resolve, delayMs));

@@ -1,10 +1,14 @@
 // Describes how secrets, keys and certificates differ. objects.js implements what they share.
 //
 //   columns   extra list columns, besides name, state and dates
+//   facts     extra facts on an object's page, from its current version as the list describes it
+//   details   further facts, which need calls of their own
+//   pending   whether a version is still waiting to be signed
 //   ways      the ways to create a version: form fields, and the request as [method, path suffix, body]
 //             A way with `usesPolicy` gets the policy of an existing certificate, if the user may read it.
 //   reveal    how to show a version's content, which is fetched only when the user asks for it
 //   can       whether a version's dates can be edited, and whether it can be rolled back to
+import { certificateDetails, keyDetails } from './details.js';
 import { checkbox, input, select, textarea, timeField, timeOf } from './dialog.js';
 import { code, notice } from './dom.js';
 import { fromBase64, readBytes, readKey, readText, toBase64url } from './files.js';
@@ -54,6 +58,7 @@ const keys = {
   title: 'Keys',
   can: { editDates: true },
   columns: {},
+  details: keyDetails,
   ways: {
     Generate: {
       fields: () => [keyType(), expires()],
@@ -74,6 +79,8 @@ const certificates = {
   can: {},
   columns: { Subject: ({ subject }) => subject },
   facts: ({ x5t }) => ({ Thumbprint: x5t && code(hex(fromBase64(x5t))) }),
+  details: certificateDetails,
+  pending: ({ x5t }) => !x5t,
   ways: {
     Generate: {
       usesPolicy: true,

@@ -31,10 +31,13 @@ const datesOf = ({ attributes: { nbf, exp } }) =>
 // Returns the options of listing() that read and search the objects at `path`.
 export const searchable = (vault, path) => ({
   pages: vaultHost(vault).pages(path),
-  words: (item) => [nameOf(item), ...Object.entries(item.tags ?? {}).flat()].join(' '),
+  words: nameOf,
+  tags: (item) => item.tags,
   search(terms) {
-    // The server gets as much of a long filter as it accepts, and the list applies the rest.
-    const text = [...terms.slice(0, SEARCH_WORDS_MAX).join(' ')].slice(0, SEARCH_CHARACTERS_MAX);
+    // The server looks for each word in a tag's name or value, so it gets the two separately. It
+    // also gets only as much of a long filter as it accepts. The list applies the whole filter.
+    const words = terms.flatMap((term) => term.split(':')).filter(Boolean);
+    const text = [...words.slice(0, SEARCH_WORDS_MAX).join(' ')].slice(0, SEARCH_CHARACTERS_MAX);
     return vaultHost(vault).pages(`${path}?${new URLSearchParams({ $search: text.join('') })}`);
   },
 });
@@ -245,13 +248,14 @@ export async function objectsPage(vault, kind) {
         State: state,
         ...kind.columns,
         Tags: (item) => tagList(item.tags),
+        Updated: (item) => time(item.attributes.updated),
         Expires: (item) => time(item.attributes.exp),
       },
     }),
   ];
 }
 
-// Builds an object's page from its list of versions only, so opening the page reads no secret value.
+// Builds an object's page. Opening it needs only the list of versions, and reads no secret value.
 export async function objectPage(vault, kind, name) {
   const path = `/${kind.path}/${checkName(kind.one, name, OBJECT_NAME)}`;
   let current;
@@ -267,12 +271,13 @@ export async function objectPage(vault, kind, name) {
     empty: `This vault has no ${kind.one} of this name.`,
     columns: {
       Version: (version) => [code(lastPart(idOf(version))), version === current && [' ', badge('Current')]],
-      State: state,
+      State: (version) => (kind.pending?.(version) ? badge('Pending', 'warn') : state(version)),
       Created: (version) => time(version.attributes.created, 'medium'),
       Actions: (version) => versionButtons(vault, kind, version, current),
     },
   });
   if (!current) return [heading('h2', name), versions];
+  const details = await kind.details?.(vault, name, current);
   return [
     heading('h2', name, !current.managed && [
       makeButtons(vault, kind, current),
@@ -285,7 +290,9 @@ export async function objectPage(vault, kind, name) {
       Identifier: code(vaultHost(vault).origin + path),
       ...Object.fromEntries(Object.entries(kind.columns).map(([title, of]) => [title, of(current)])),
       ...kind.facts?.(current),
-      ...datesOf(current),
+      ...details,
+      ...(!kind.pending?.(current) && datesOf(current)), // A pending version has estimated dates.
+      Updated: time(current.attributes.updated, 'long'),
       Tags: tagList(current.tags),
     }),
     heading('h3', 'Versions', refreshButton()),

@@ -1,9 +1,13 @@
 // Pages of vaults: the list, one vault's overview, and the deleted ones.
 import { VAULT_NAME, askForRole, ifForbidden, management, whoami } from './api.js';
 import { ask, askToPurge, checkbox, input, select, tagFields, tagsOf } from './dialog.js';
-import { actions, badge, button, code, count, done, facts, heading, link, listing, refreshButton, tagList, time, watchPage } from './dom.js';
+import {
+  actions, badge, button, code, count, done, facts, heading, link, listing, refreshButton, remark,
+  tagList, time, watchPage,
+} from './dom.js';
 
 const PROVIDER = '/providers/Microsoft.KeyVault';
+const BACKUP_LATE_MS = 3_600_000; // The cluster's own check of backups has the same limit.
 
 const groupOf = (vault) => vault.id.split('/')[4];
 const required = () => ({ tenantId: whoami().tenant, sku: { family: 'A', name: 'standard' } });
@@ -95,7 +99,8 @@ export async function vaultsPage() {
     await listing({
       label: 'Vaults',
       pages: inAllSubscriptions('/resources'),
-      words: (vault) => [vault.name, vault.location, groupOf(vault), ...Object.entries(vault.tags).flat()].join(' '),
+      words: (vault) => [vault.name, vault.location, groupOf(vault)].join(' '),
+      tags: (vault) => vault.tags,
       empty: `There are no vaults that you have permission to view.${hasRole ? '' : `\n${askForRole('Reader', '/')}`}`,
       columns: {
         Name: ({ name }) => link(name, `#/vaults/${name}/secrets`),
@@ -142,9 +147,28 @@ function sizeOf(bytes) {
   return bytes < 2 ** 20 ? `About ${Math.ceil(bytes / 2 ** 10)} KiB` : `About ${Math.round(bytes / 2 ** 20)} MiB`;
 }
 
+function scheduleOf({ everySeconds, keep }) {
+  const [unit, seconds] = [['day', 86_400], ['hour', 3600], ['minute', 60], ['second', 1]]
+    .find(([, length]) => everySeconds % length === 0);
+  const every = count(everySeconds / seconds, unit).replace(/^1 /, '');
+  return `Every ${every}, keeping ${keep ? `the newest ${keep}` : 'all'}`;
+}
+
+function backupFacts({ lastBackup, backupSchedule: schedule }) {
+  if (lastBackup === undefined) return {}; // A node of an older release does not report backups.
+  const isLate = Date.parse(schedule?.next) + BACKUP_LATE_MS < Date.now();
+  return {
+    'Last backup': time(lastBackup) ?? ['None', remark('Cluster backups and the archive are not counted here.')],
+    'Backup schedule': schedule ? scheduleOf(schedule) : 'None',
+    'Backup failure': schedule?.failed && [badge('Failed', 'bad'), ' ', time(schedule.failed), remark(schedule.failure)],
+    'Next backup': schedule?.next && [time(schedule.next), ' ', isLate && badge('Overdue', 'warn')],
+  };
+}
+
 export async function overviewPage(name) {
   const vault = await findVault(name);
-  const { home, mirror, mirrorLagEntries: lag, leader, leaderRegion, sizeBytes } = await management.get(`${vault.id}/placement`);
+  const placement = await management.get(`${vault.id}/placement`);
+  const { home, mirror, mirrorLagEntries: lag, leader, leaderRegion, sizeBytes } = placement;
   const mirrorState = lag === 0 ? badge('Up to date', 'good') : badge(`${count(lag, 'entry', 'entries')} behind`, 'warn');
   return [
     heading('h2', 'Overview', refreshButton(), button('Edit', () => edit(vault)), button('Delete', () => remove(vault), { tone: 'danger' })),
@@ -154,6 +178,7 @@ export async function overviewPage(name) {
       'Mirror region': mirror ? [mirror, ' ', leaderRegion !== mirror && mirrorState] : 'None',
       'Served by': [`${leader ?? 'A node'} in ${leaderRegion} `, leaderRegion !== home && badge('Failed over', 'warn')],
       Size: sizeOf(sizeBytes),
+      ...backupFacts(placement),
       Retention: `${vault.properties.softDeleteRetentionInDays} days`,
       'Purge protection': vault.properties.enablePurgeProtection ? 'On' : 'Off',
       'Access by': vault.properties.enableRbacAuthorization ? 'Roles' : 'Access policies',

@@ -1,6 +1,6 @@
 set(portal access.js api.js app.js audit.js cluster.js dialog.js dom.js files.js groups.js
-           deleted.js firewall.js icon.svg index.html kinds.js login.js
-           objects.js style.css vaults.js)
+           deleted.js details.js firewall.js icon.svg index.html kinds.js login.js
+           objects.js style.css vaults.js x509.js)
 list(TRANSFORM portal PREPEND ${PROJECT_SOURCE_DIR}/client/portal/)
 add_custom_command(OUTPUT portal_files.c DEPENDS embed.cmake ${portal} VERBATIM
   COMMAND ${CMAKE_COMMAND} "-DFILES=${portal}" -DOUT=portal_files.c -P ${CMAKE_CURRENT_SOURCE_DIR}/embed.cmake)

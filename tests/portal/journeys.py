@@ -38,6 +38,7 @@ def prepare():
     Path("unmarked.txt").write_bytes("user=shop".encode("utf-16-le"))
     Path("long.txt").write_text("x" * 25601)
     for command in ("req -x509 -newkey rsa:2048 -nodes -keyout pkcs8.pem -out mail.crt -subj /CN=mail.example.org",
+                    "req -x509 -key pkcs8.pem -out office.crt -utf8 -subj /C=NL/O=<i>Büro/CN=Office",
                     "pkcs12 -export -inkey pkcs8.pem -in mail.crt -out mail.pfx -passout pass:sesame",
                     "rsa -in pkcs8.pem -traditional -out pkcs1.pem", "ecparam -name secp384r1 -genkey -out sec1.pem"):
         run("openssl", *command.split())
@@ -104,7 +105,7 @@ class Journeys:
         b.click("Create")
         b.sees("30 days", "Home region\nwest", "Mirror region\neast", "Purge protection\nOn", f"{MARKUP}: {MARKUP}")
         refresh_until(b, "n1 in west")
-        b.sees("Size\nAbout ")
+        b.sees("Size\nAbout ", "Last backup\nNone", "Backup schedule\nNone")
         submit(b, "Edit", {"Tag name": "team"}, "Save", f"team: {MARKUP}")
         b.look("overview")
         b.click("Vaults")
@@ -112,6 +113,8 @@ class Journeys:
         submit(b, "Create vault", fields, "Create", "90 days", "Purge protection\nOff")
         b.click("Vaults")
         b.look("vaults")
+        # This backup will fail, because the nodes have no backup_dir. A later journey looks at it.
+        kluis(f"vault schedule-backup --name {self.vault} --every 36h --keep 14")
 
     def set_a_secret_with_the_keyboard(self, b):
         for name in self.vault, "Set secret":
@@ -147,7 +150,11 @@ class Journeys:
         assert [row[1] for row in b.rows()] == ["Disabled", "Enabled"]
         b.look("secret")
         b.click("Enable…", "Secrets")
-        assert self._show("secret", "db")["tags"] == {"__proto__": MARKUP}
+        secret = self._show("secret", "db")
+        assert secret["tags"] == {"__proto__": MARKUP}
+        b.text()
+        updated = b.evaluate("document.querySelector('[data-title=Updated] time').dateTime")
+        assert updated[:19] == secret["attributes"]["updated"][:19]
 
     def import_a_secret(self, b):
         b.click("Import secret")
@@ -160,6 +167,10 @@ class Journeys:
     def generate_and_import_keys(self, b):
         b.click("Keys")
         submit(b, "Generate key", {"Name": "signing", "Key type": "EC P-256"}, "Generate", "1 of 1")
+        b.sees("Key type\nEC\nCurve\nP-256\nOperations\nSign, Verify\nRotation\nNot automatic")
+        kluis(f"key rotation-policy update --vault-name {self.vault} -n signing --value", json.dumps({
+            "lifetimeActions": [{"trigger": {"timeAfterCreate": "P1Y6MT1M"}, "action": {"type": "Rotate"}}],
+            "attributes": {"expiryTime": "P2Y"}}))
         for file in "mail.crt", "mail.pfx":
             submit(b, "Import version", {"File": file}, "Import", "must be a JSON Web Key")
             b.click("Cancel")
@@ -168,12 +179,22 @@ class Journeys:
         modulus = bytes.fromhex(run("openssl", "rsa", "-in", "pkcs8.pem", "-noout", "-modulus").split("=")[1])
         b.click("Show public key…")
         b.sees(base64.urlsafe_b64encode(modulus).decode().rstrip("="))
-        b.click("Hide", "Disable…", "Enable…")
+        b.click("Hide")
+        b.sees("Key type\nRSA\nSize\n2048 bits", "Wrap key, Unwrap key", "expire after 2 years",
+               "Automatic, 1 year, 6 months and 1 minute after creation")
+        b.look("key")
+        b.click("Disable…")
+        b.sees("Key type\nNot shown while the current version is disabled", "Paused")
+        b.click("Enable…")
+        kluis(f"key create --vault-name {self.vault} --name aes --kty oct --size 192 --ops wrapKey")
+        b.click("Keys", "aes")
+        b.sees("Key type\noct (AES)\nSize\n192 bits\nOperations\nWrap key\n")
 
     def generate_and_import_certificates(self, b):
         b.click("Certificates")
         fields = {"Name": "web", "Subject": "CN=example.org", "DNS names": "example.org, www.example.org", "Key type": "EC P-256"}
         submit(b, "Generate certificate", fields, "Generate", "Thumbprint", "CN=example.org")
+        b.sees("Issuer\nCN=example.org", "Issuer in the policy\nSelf", "Automatic, at 80% of the lifetime")
         submit(b, "Import version", {"File": "mail.pfx", "Password": "sesame"}, "Import", "CN=mail.example.org")
         b.click("Show certificate…")
         b.sees(Path("mail.crt").read_text().strip())
@@ -181,6 +202,45 @@ class Journeys:
         b.look("certificate")
         b.click("Secrets")
         b.look("secrets")
+
+    def follow_a_certificate_that_is_signed_elsewhere(self, b):
+        def request():
+            kluis(f"certificate create {certificate} --policy", json.dumps({
+                "issuerParameters": {"name": "Unknown"}, "keyProperties": {"keyType": "EC"},
+                "x509CertificateProperties": {"subject": "CN=outside"},
+                "lifetimeActions": [{"trigger": {"daysBeforeExpiry": 30},
+                                     "action": {"actionType": "AutoRenew"}}]}))
+
+        certificate = f"--vault-name {self.vault} --name outside"
+        request()
+        b.evaluate(f"location.hash = '#/vaults/{self.vault}/certificates/outside'")
+        b.sees("Signing request\nWaiting", "Issuer in the policy\nUnknown (signed", "30 days before expiry")
+        assert [row[1] for row in b.rows()] == ["Pending"] and "Expires" not in b.text()
+        b.look("certificate-pending")
+        kluis(f"certificate pending show {certificate} --file {b.width}.csr")
+        run("openssl", *f"x509 -req -in {b.width}.csr -CA office.crt -CAkey pkcs8.pem -out signed.crt".split())
+        kluis(f"certificate pending merge {certificate} --file signed.crt")
+        b.click("Refresh")
+        b.sees("Issuer\nCN=Office, O=<i>Büro, C=NL")
+        assert "Signing request" not in b.text()
+        request()
+        b.click("Refresh")
+        b.sees("Signing request\nWaiting", "Thumbprint")
+
+    def see_the_backups_of_a_vault(self, b):
+        Path(f"backups-{b.width}").mkdir()
+        b.click("Overview")
+        refresh_until(b, "there is no backup_dir")
+        b.sees("Every 36 hours, keeping the newest 14", "Next backup")
+        b.look("overview-backup")
+        kluis(f"vault schedule-backup --name {self.vault} --never")
+        kluis(f"backup run --directory backups-{b.width} {self.vault}")
+        b.click("Refresh")
+        assert re.search(r"Last backup\n\w+ \d+, \d{4}", b.text()) and "Failed" not in b.text()
+        b.evaluate("probe.omit = ['lastBackup', 'backupSchedule']")
+        b.click("Refresh")
+        assert "Retention" in b.text() and "Last backup" not in b.text()
+        b.evaluate("probe.omit = null")
 
     def download_and_restore_backups(self, b):
         objects = ("secret", "db"), ("key", "signing"), ("certificate", "web")
@@ -257,6 +317,16 @@ class Journeys:
         b.click("Keys")
         b.sees("list permission")
         b.look("forbidden")
+        policy = f"vault set-policy --name {self.spare} --spn {self.robot['appId']}"
+        kluis(f"{policy} --key-permissions get list --certificate-permissions list")
+        kluis(f"key create --vault-name {self.spare} --name aes --kty oct")
+        for page, name, *texts in (
+                ("Certificates", "web", "Thumbprint", "Issuer and renewal\nNeeds the permission get"),
+                ("Keys", "aes", "oct (AES)", "Size\nNeeds a role"),
+                ("Keys", "signing", "2048 bits", "Rotation\nNeeds the permission getrotationpolicy")):
+            b.click(page, name)
+            b.sees(*texts)
+            assert not b.holds('role="alert"')
         kluis("principal update --enabled false --id", self.robot["appId"])
         b.click("Access")
         b.sees("Your session has ended")
@@ -282,10 +352,14 @@ class Journeys:
 
     def search_on_the_server(self, b):
         kluis("secret set-attributes --vault-name large -n item-4998 --tags",
-              "Büro=İZMİR R&D+ ΝΗΣΙ")
+              "Büro=İZMİR R&D+ ΝΗΣΙ", "Cost Center=EU:a=1")
+        kluis("secret set-attributes --vault-name large -n item-4996 --tags Büro=Ankara to=İZMİR")
         b.click("Vaults", "large")
         for text, found in (("nowhere", []), ("M-4999", ["item-4999"]),
-                            ("BÜRO r&d+ izmir ΝΗΣ", ["item-4998"])):
+                            ("BÜRO r&d+ izmir ΝΗΣ", ["item-4998"]),
+                            ("Büro: İZMİR", ["item-4998"]), ("büro=ankara", ["item-4996"]),
+                            ("Cost Center: EU:a=1", ["item-4998"]),
+                            ("büro:", ["item-4996", "item-4998"])):
             b.text()
             before = len(b.requests)
             b.fill({"Filter secrets": text})

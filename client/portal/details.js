@@ -1,0 +1,127 @@
+// Reads the facts about a key or certificate that its list of versions lacks. Each needs a further
+// permission, so a failed call becomes a remark in place of its facts, and the page still works.
+import { lastPart, management, vaultHost } from './api.js';
+import { badge, code, count, quiet, remark } from './dom.js';
+import { fromBase64 } from './files.js';
+import { findVault } from './vaults.js';
+import { issuerOf } from './x509.js';
+
+const OPERATIONS = { wrapKey: 'Wrap key', unwrapKey: 'Unwrap key' };
+const DATE_UNITS = { Y: 'year', M: 'month', W: 'week', D: 'day' };
+const TIME_UNITS = { H: 'hour', M: 'minute', S: 'second' };
+
+const merged = async (parts) => Object.assign({}, ...await Promise.all(parts));
+const capitalized = (word) => word.replace(/^./, (first) => first.toUpperCase());
+
+// Returns a catch() handler that gives one fact, `title`, with the reason why it is missing.
+const missing = (title, permission) => (error) => ({
+  [title]: quiet(error.status === 403
+    ? `Needs the permission ${permission}`
+    : `Could not be read: ${error.message}`),
+});
+
+// Puts an ISO 8601 duration into words, such as "1 year and 6 months" for P1Y6M.
+function spanText(span) {
+  const [date, time = ''] = span.split('T');
+  const parts = (text, units) => [...text.matchAll(/(\d+)([A-Z])/g)]
+    .filter(([, n]) => n > 0).map(([, n, letter]) => count(Number(n), units[letter]));
+  return new Intl.ListFormat('en-GB').format([...parts(date, DATE_UNITS), ...parts(time, TIME_UNITS)]);
+}
+
+// The cluster neither rotates nor renews an object while its current version is disabled.
+const pausedBadge = ({ attributes }) =>
+  !attributes.enabled && [' ', badge('Paused while disabled', 'warn')];
+
+// ---- keys
+
+function modulusBits(n) {
+  const bytes = fromBase64(n);
+  return (bytes.length - 1) * 8 + bytes[0].toString(2).length;
+}
+
+// Returns the size of an AES key, which only the management host reports.
+async function aesSize(vault, name, version) {
+  try {
+    const { id } = await findVault(vault);
+    return `${(await management.get(`${id}/keys/${name}/versions/${version}`)).properties.keySize} bits`;
+  } catch (error) {
+    // The error of findVault() has no status if the user's list of vaults lacks the vault.
+    return quiet([undefined, 403].includes(error.status)
+      ? 'Needs a role that may read the vault’s settings'
+      : `Could not be read: ${error.message}`);
+  }
+}
+
+async function keyFacts(vault, name, current) {
+  if (!current.attributes.enabled) {
+    return { 'Key type': quiet('Not shown while the current version is disabled') };
+  }
+  const version = lastPart(current.kid);
+  const { kty, crv, n, key_ops: operations } = (await vaultHost(vault).get(`/keys/${name}/${version}`)).key;
+  const isAes = kty.startsWith('oct');
+  return {
+    'Key type': isAes ? `${kty} (AES)` : kty,
+    Curve: crv,
+    Size: isAes ? await aesSize(vault, name, version) : n && `${modulusBits(n)} bits`,
+    Operations: operations.map((each) => OPERATIONS[each] ?? capitalized(each)).join(', ') || 'None',
+  };
+}
+
+async function rotationFacts(vault, name, current) {
+  const { lifetimeActions, attributes } = await vaultHost(vault).get(`/keys/${name}/rotationpolicy`);
+  const trigger = lifetimeActions.find(({ action }) => action.type === 'Rotate')?.trigger;
+  const when = trigger && (trigger.timeAfterCreate
+    ? `${spanText(trigger.timeAfterCreate)} after creation`
+    : `${spanText(trigger.timeBeforeExpiry)} before expiry`);
+  return {
+    Rotation: [
+      when ? [`Automatic, ${when}`, pausedBadge(current)] : 'Not automatic',
+      attributes.expiryTime && remark(`New versions expire after ${spanText(attributes.expiryTime)}.`),
+    ],
+  };
+}
+
+// The key of a certificate has no rotation of its own, because it follows the certificate.
+export const keyDetails = (vault, name, current) => merged([
+  keyFacts(vault, name, current).catch(missing('Key type', 'get')),
+  !current.managed &&
+    rotationFacts(vault, name, current).catch(missing('Rotation', 'getrotationpolicy')),
+]);
+
+// ---- certificates
+
+function renewal({ issuer, lifetime_actions: actions }, current) {
+  const trigger = actions.find(({ action }) => action.action_type === 'AutoRenew')?.trigger;
+  if (!trigger) return 'Not automatic';
+  // The API gives an empty trigger for a duration that is not a number of days.
+  const { lifetime_percentage: percent, days_before_expiry: days } = trigger;
+  const when = percent ? `at ${percent}% of the lifetime` : `${days ? `${count(days, 'day')} ` : ''}before expiry`;
+  const paused = current.x5t && pausedBadge(current);
+  if (/^self$/i.test(issuer.name)) return [`Automatic, ${when}`, paused];
+  return [`Starts ${when}`, paused,
+    remark('If the issuer is outside kluis, you must have the request signed and merge the result.')];
+}
+
+async function certificateFacts(vault, name, current) {
+  const { cer, policy } = await vaultHost(vault).get(`/certificates/${name}/${lastPart(current.id)}`);
+  return {
+    Issuer: cer && issuerOf(fromBase64(cer)),
+    'Issuer in the policy': policy?.issuer.name.replace(/^unknown$/i, '$& (signed outside kluis)'),
+    Renewal: policy && renewal(policy, current),
+  };
+}
+
+async function requestFacts(vault, name) {
+  const request = await vaultHost(vault).get(`/certificates/${name}/pending`);
+  if (request.cancellation_requested) return { 'Signing request': badge('Cancelled') };
+  return request.status === 'inProgress' && {
+    'Signing request': [badge('Waiting', 'warn'), ' Get it with ', code('kluis certificate pending show'), '.'],
+  };
+}
+
+// Both calls need the same permission, so the first one reports a refusal for both.
+export const certificateDetails = (vault, name, current) => merged([
+  certificateFacts(vault, name, current).catch(missing('Issuer and renewal', 'get')),
+  requestFacts(vault, name).catch((error) =>
+    ![403, 404].includes(error.status) && missing('Signing request')(error)),
+]);
