@@ -9,7 +9,7 @@ from browser import Browser
 from journeys import PASSWORD, PORTAL, USER, sign_in
 from nodes import Nodes, kluis
 
-WIDTH, HEIGHT, BYTES_MAX = 900, 475, 60000
+WIDTH, HEIGHT, BYTES_MAX = 1120, 447, 65000
 
 
 def prepare():
@@ -18,7 +18,7 @@ def prepare():
     kluis(f"role assignment create --assignee {USER} --scope / --role", "Key Vault Administrator")
     expires = datetime.date.today() + datetime.timedelta(days=90)
     for secret in (f"database-password --content-type text/plain --tags team=orders --expires {expires}T10:00Z",
-                   "old-api-key --content-type text/plain --tags team=billing --disabled true"):
+                   "old-api-key --tags team=billing --disabled true"):
         kluis(f"secret set --vault-name shop --value example --name {secret}")
     policy = json.dumps(kluis("certificate get-default-policy"))
     kluis("certificate create --vault-name shop --name www --policy", policy)
