@@ -70,7 +70,23 @@ static const struct kl_algorithm algorithms[] = {
 };
 enum { ALGORITHMS = sizeof algorithms / sizeof algorithms[0] };
 
+/* The other algorithms that Azure Key Vault defines, up to API version 2026-04-01. */
+static const char *const unsupported[] = {
+    "RSNULL", "HS256", "HS384", "HS512", "CKM_AES_KEY_WRAP", "CKM_AES_KEY_WRAP_PAD",
+};
+
 /* ---- choosing an algorithm ---- */
+
+/* Returns the standard spelling of an algorithm that only Azure supports, or NULL. */
+static const char *unsupported_name(const char *name)
+{
+    for (size_t i = 0; i < sizeof unsupported / sizeof unsupported[0]; i++) {
+        if (strcasecmp(unsupported[i], name) == 0) {
+            return unsupported[i];
+        }
+    }
+    return NULL;
+}
 
 static bool fits(const struct kl_algorithm *a, const Kluis__Store__KeyPart *key)
 {
@@ -100,6 +116,8 @@ const struct kl_algorithm *kl_algorithm_find(const char *name, enum kl_key_opera
 {
     const char *what = kl_key_operation_name(operation, 0);
     const struct kl_algorithm *a = NULL;
+    const char *lacking = unsupported_name(name);
+    char cause[64] = "";
     char fitting[120];
 
     for (size_t i = 0; i < ALGORITHMS && a == NULL; i++) {
@@ -123,12 +141,16 @@ const struct kl_algorithm *kl_algorithm_find(const char *name, enum kl_key_opera
         return a;
     }
     list_fitting(key, operation, rsa1_5 && !kl_fips_only(), fitting, sizeof fitting);
+    if (lacking != NULL) {
+        (void)snprintf(cause, sizeof cause, "kluis does not support %s; ", lacking);
+    }
     if (fitting[0] == '\0') {
         (void)kl_flaw(flaw, KL_INVALID_ARGUMENT, "algorithm",
-                      "an %s key cannot %s with any algorithm", kl_key_type_name(key->type), what);
+                      "%san %s key cannot %s with any algorithm", cause,
+                      kl_key_type_name(key->type), what);
     } else {
-        (void)kl_flaw(flaw, KL_INVALID_ARGUMENT, "algorithm", "use %s to %s with this key", fitting,
-                      what);
+        (void)kl_flaw(flaw, KL_INVALID_ARGUMENT, "algorithm", "%suse %s to %s with this key", cause,
+                      fitting, what);
     }
     return NULL;
 }

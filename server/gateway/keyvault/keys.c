@@ -167,7 +167,7 @@ struct wish {
     uint64_t not_before_s, expires_s;
 };
 
-/* Reads tags and attributes. A request for an exportable key is refused, because ignoring it would
+/* Reads tags and attributes. A request for an exportable or external key is refused, because ignoring it would
  * create a different key than the client asked for. */
 static void read_wish(struct kl_exchange *x, struct wish *w)
 {
@@ -185,6 +185,10 @@ static void read_wish(struct kl_exchange *x, struct wish *w)
     if (kl_data_object(x, x->json, "release_policy releasePolicy") != NULL) {
         kl_data_wrong(x, "release_policy",
                       "omitted, because private keys cannot be exported from kluis");
+    }
+    if (!kl_json_is_empty(kl_data_get(x, attributes, "external_key externalKey"))) {
+        kl_data_wrong(x, "external_key",
+                      "omitted, because kluis cannot use a key in an external key manager");
     }
 }
 

@@ -169,6 +169,17 @@ bad 'key_ops' POST /keys/x/create '{"kty":"RSA","key_ops":[1]}'
 bad 'key_ops' PATCH /keys/kops '{"key_ops":[]}'
 bad 'public_exponent' POST /keys/x/create '{"kty":"RSA","public_exponent":3}'
 bad 'exportable' POST /keys/x/create '{"kty":"RSA","attributes":{"exportable":true}}'
+bad 'external key manager' POST /keys/x/create '{"kty":"RSA","attributes":{"external_key":{"id":"outside"}}}'
+bad 'external key manager' POST /keys/x/create '{"attributes":{"external_key":{"id":"outside"}}}'
+bad 'external key manager' PUT /keys/x "{\"key\":$jwk,\"attributes\":{\"external_key\":{\"id\":\"outside\"}}}"
+api=2026-04-01 gives RSA .key.kty POST /keys/own/create '{"kty":"RSA","attributes":{"external_key":null}}'
+bad 'external key manager' PATCH /keys/own '{"attributes":{"external_key":{"id":"outside"}}}'
+for name in RSNULL HS256 HS384 HS512; do
+    bad "kluis does not support $name; use RS256" POST /keys/own/sign "{\"alg\":\"$name\",\"value\":\"AAAA\"}"
+done
+for name in CKM_AES_KEY_WRAP CKM_AES_KEY_WRAP_PAD; do
+    bad "kluis does not support $name; use RSA-OAEP" POST /keys/own/wrapkey "{\"alg\":\"$name\",\"value\":\"AAAA\"}"
+done
 bad 'release_policy' POST /keys/x/create '{"kty":"RSA","release_policy":{"data":"e30"}}'
 bad 'release_policy' PATCH /keys/kops '{"release_policy":{"data":"e30"}}'
 bad 'attributes' POST /keys/x/create '{"kty":"RSA","attributes":[]}'
