@@ -7,6 +7,7 @@
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
 #include "common/names.h"
+#include "common/text.h"
 
 #include <errno.h>
 #include <limits.h>
@@ -106,7 +107,7 @@ static size_t read_line(struct kl_cli *cli, const char *line, const char **value
     for (n = strcspn(p, "\n"); n != 0 && strchr(BLANKS, p[n - 1]) != NULL;) {
         n--;
     }
-    *value = kl_cli_copy_text(cli, p, n);
+    *value = kl_text_unquote(kl_cli_copy_text(cli, p, n));
     return key_of(key, key_len);
 }
 
@@ -182,6 +183,7 @@ int kl_cli_configure(struct kl_cli *cli)
     struct kl_buf out = KL_BUF(SIZE_MAX);
     uint8_t *text = NULL;
     const char *path;
+    const char *lines;
     size_t n = 0;
     int code = KL_CLI_OK;
 
@@ -198,11 +200,12 @@ int kl_cli_configure(struct kl_cli *cli)
     if (strcmp(path, "-") == 0 || access(path, F_OK) == 0 || errno != ENOENT) {
         code = kl_cli_read(cli, path, KL_CLIENT_PROFILE_MAX, "profile", &text, &n);
     }
-    if (text != NULL && memchr(text, 0, n) != NULL) {
+    lines = text == NULL ? "" : kl_cli_text_of(cli, kl_bytes_of(text, n));
+    if (lines == NULL) {
         return kl_cli_complain(cli, KL_CLI_USAGE,
                                "the profile %s contains NUL bytes; save it as UTF-8 text", path);
     }
-    edit(cli, text == NULL ? "" : (const char *)text, wanted, now, &out);
+    edit(cli, lines, wanted, now, &out);
     if (code == KL_CLI_OK && a->tags_n != 0) {
         code = save(cli, path, &out);
     }

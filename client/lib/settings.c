@@ -3,7 +3,7 @@
  * profile, then in the session that `kluis login` saved.
  *
  * A profile consists of KEY = VALUE lines, and a line that starts with # is a comment. Blanks
- * around keys and values are ignored. The keys are endpoint (as in KLUIS_ENDPOINT), ca_file,
+ * around keys and values, and quotes around a value, are ignored. The keys are endpoint (as in KLUIS_ENDPOINT), ca_file,
  * token_file, output and vault. A session file has the same syntax with the keys endpoint, name,
  * expires and token. Its token is sent only to its own endpoints.
  *
@@ -22,6 +22,7 @@
 #include "common/fs/files.h"
 #include "common/os/datetime.h"
 #include "common/os/os.h"
+#include "common/text.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -37,6 +38,7 @@ enum {
     TOKEN_FILE_MAX = KL_TOKEN_MAX + 64,
     SESSION_MAX = ENDPOINTS_TEXT_MAX + TOKEN_FILE_MAX + 1024,
     PATH_LEN_MAX = 4096,
+    KEY_SHOWN_MAX = 20, /* A longer unknown key of the profile may be a misplaced token. */
 };
 
 _Static_assert((int)SESSION_MAX <= (int)KL_SETTINGS_FILE_MAX, "a session must be readable again");
@@ -112,38 +114,102 @@ static enum kl_status expand(const struct source *from, const char *path, char o
     int n = snprintf(out, PATH_LEN_MAX, "%s%s", home == NULL ? "" : home,
                      home == NULL ? path : path + 1);
 
+    if (n > 0 && n < PATH_LEN_MAX && out[n - 1] == '\r' && access(out, F_OK) != 0) {
+        return complain(
+            from, KL_IO,
+            "cannot read %.*s: its name is followed by a carriage return; save the file "
+            "that sets it with LF line ends",
+            n - 1, out);
+    }
     return n >= 0 && n < PATH_LEN_MAX
                ? KL_OK
                : complain(from, KL_IO, "cannot read %.100s...: %s", path, strerror(ENAMETOOLONG));
 }
 
-/* Reads up to max bytes and appends a NUL; the path "-" means standard input. Avoids stdio, whose
- * buffer would keep a copy of a secret. */
+/* Reads up to `room` bytes; the path "-" means standard input. Avoids stdio, whose buffer would keep
+ * a copy of a secret. */
+static enum kl_status read_bytes(const struct source *from, const char *what, const char *path,
+                                 uint8_t *out, size_t room, size_t *len)
+{
+    const int fd = strcmp(path, "-") == 0 ? fcntl(STDIN_FILENO, F_DUPFD_CLOEXEC, 0)
+                                          : open(path, O_RDONLY | O_CLOEXEC);
+    const bool ok = fd >= 0 && kl_os_read_all(fd, out, room, len);
+    const int error = errno;
+
+    if (fd >= 0) {
+        (void)close(fd);
+    }
+    return ok ? KL_OK
+              : complain(from, KL_IO, "cannot read the %s %s: %s", what, path, strerror(error));
+}
+
+/* Returns true if the file is a C string that was written with its terminator or with padding. */
+static bool ends_with_nul(struct kl_bytes file)
+{
+    while (file.len != 0 && file.ptr[file.len - 1] == 0) {
+        file.len--;
+    }
+    return !kl_text_is_utf16(file) && memchr(file.ptr, 0, file.len) == NULL;
+}
+
+/* Reads a text file as kl_text_decode() does, into max + 1 bytes. */
 static enum kl_status read_file(const struct source *from, const char *what, const char *path,
                                 char *out, size_t max)
 {
-    int fd = strcmp(path, "-") == 0 ? fcntl(STDIN_FILENO, F_DUPFD_CLOEXEC, 0)
-                                    : open(path, O_RDONLY | O_CLOEXEC);
-    size_t len = 0;
+    const size_t wide_max = 2 * max + 2; /* the same text in UTF-16, with its byte order mark */
+    const size_t size = wide_max + 1 + kl_text_room(wide_max + 1);
+    uint8_t *raw = kl_calloc(1, size);
+    struct kl_bytes file = {raw, 0};
+    enum kl_status st;
+    char *text;
+    bool valid;
 
-    if (fd < 0 || !kl_os_read_all(fd, out, max + 1, &len)) {
-        int error = errno;
+    if (raw == NULL) {
+        return complain(from, KL_NO_MEMORY, "%s", kl_status_info(KL_NO_MEMORY)->text);
+    }
+    text = (char *)raw + wide_max + 1;
+    st = read_bytes(from, what, path, raw, wide_max + 1, &file.len);
+    valid = kl_text_decode(file, text);
+    if (st == KL_OK &&
+        (file.len > (kl_text_is_utf16(file) ? wide_max : max) || strlen(text) > max)) {
+        st = complain(from, KL_TOO_LARGE, "%s: the %s may have at most %zu bytes", path, what, max);
+    } else if (st == KL_OK && !valid && !ends_with_nul(file)) {
+        st = complain(from, KL_IO,
+                      "the %s %s is not text, or mixes UTF-8 with UTF-16; save it as UTF-8", what,
+                      path);
+    } else if (st == KL_OK) {
+        memcpy(out, text, strlen(text) + 1);
+    }
+    kl_wipe(raw, size);
+    kl_free(raw);
+    return st;
+}
 
-        if (fd >= 0) {
-            (void)close(fd);
-        }
-        return complain(from, KL_IO, "cannot read the %s %s: %s", what, path, strerror(error));
-    }
-    (void)close(fd);
-    if (len > max) {
-        return complain(from, KL_TOO_LARGE, "%s: the %s may have at most %zu bytes", path, what,
-                        max);
-    }
-    out[len] = '\0';
-    return KL_OK;
+/* Refuses a variable that was set from a file with Windows line ends or a byte order mark. */
+static enum kl_status check_variable(const struct source *from, const char *name, const char *value)
+{
+    const char *flaw =
+        value == NULL                 ? NULL
+        : strchr(value, '\r') != NULL ? "a carriage return"
+        : strstr(value, KL_BYTE_ORDER_MARK) != NULL || kl_text_is_utf16(kl_bytes_str(value))
+            ? "a byte order mark"
+            : NULL;
+
+    return flaw == NULL ? KL_OK
+                        : complain(from, KL_INVALID_ARGUMENT,
+                                   "%s contains %s; save the file that it comes from as UTF-8 "
+                                   "with LF line ends and without a byte order mark",
+                                   name, flaw);
 }
 
 /* ---------------------------------------------------------------- profile */
+
+/* Returns true if the value starts with a straight or typographic quote. */
+static bool has_quote(const char *value)
+{
+    return value[0] == '"' || value[0] == '\'' || strncmp(value, "\xe2\x80\x98", 3) == 0 ||
+           strncmp(value, "\xe2\x80\x9c", 3) == 0;
+}
 
 static enum kl_status profile_line(const struct source *from, const char *path, unsigned number,
                                    char *line, struct found *f)
@@ -168,14 +234,19 @@ static enum kl_status profile_line(const struct source *from, const char *path, 
     line = trim(line);
     for (size_t i = 0; i < KEYS_N; i++) {
         if (strcmp(line, keys[i]) == 0) {
-            f->said[i] = trim(eq + 1);
-            return KL_OK;
+            f->said[i] = kl_text_unquote(trim(eq + 1));
+            return has_quote(f->said[i]) ||
+                           (i == KEY_ENDPOINT && strpbrk(f->said[i], "\"'") != NULL)
+                       ? complain(from, KL_INVALID_ARGUMENT,
+                                  "%s:%u: the value of %s has stray quotes; remove them", path,
+                                  number, keys[i])
+                       : KL_OK;
         }
     }
     return complain(from, KL_INVALID_ARGUMENT,
-                    "%s:%u: unknown key \"%.100s\"; the valid keys are endpoint, ca_file, "
+                    "%s:%u: unknown key \"%s\"; the valid keys are endpoint, ca_file, "
                     "token_file, output and vault",
-                    path, number, line);
+                    path, number, strlen(line) > KEY_SHOWN_MAX ? "..." : line);
 }
 
 static enum kl_status read_profile(const struct source *from, struct found *f)
@@ -205,6 +276,9 @@ static enum kl_status find_endpoints(const struct source *from, struct found *f)
     const char *text = from->env(from->ctx, "KLUIS_ENDPOINT");
     char *rest = f->endpoints_text;
 
+    if (check_variable(from, "KLUIS_ENDPOINT", text) != KL_OK) {
+        return KL_INVALID_ARGUMENT;
+    }
     text = text == NULL ? f->said[KEY_ENDPOINT] : text;
     if (text == NULL) {
         return KL_OK;
@@ -258,6 +332,7 @@ static void find_vault(const struct source *from, struct found *f)
 
 char *kl_settings_first_line(char *text)
 {
+    text += strspn(text, " \t\n");
     text[strcspn(text, "\n")] = '\0';
     return trim(text);
 }
@@ -296,6 +371,13 @@ static enum kl_status read_token(const struct source *from, const char *what, co
     }
     token = kl_settings_first_line(f->token);
     *out = token;
+    if (has_quote(token)) {
+        (void)snprintf(f->warning, sizeof f->warning,
+                       "the %s %s starts with a quote, which is sent as part of the credential; "
+                       "remove the quotes",
+                       what, path);
+        f->settings.warning = f->warning;
+    }
     return token[0] != '\0' ? KL_OK : complain(from, KL_IO, "the %s %s is empty", what, path);
 }
 
@@ -306,6 +388,9 @@ static enum kl_status copy_token(const struct source *from, const char *what, co
     if (strlen(value) >= sizeof f->token) {
         return complain(from, KL_INVALID_ARGUMENT, "%s: the value may have at most %d bytes", what,
                         KL_TOKEN_MAX);
+    }
+    if (check_variable(from, what, value) != KL_OK) {
+        return KL_INVALID_ARGUMENT;
     }
     (void)snprintf(f->token, sizeof f->token, "%s", value);
     *out = f->token;
@@ -323,6 +408,9 @@ static enum kl_status find_client(const struct source *from, const char *id, str
         return complain(from, KL_INVALID_ARGUMENT,
                         "KLUIS_CLIENT_ID: the value may have at most %zu bytes",
                         sizeof f->client_id - 1);
+    }
+    if (check_variable(from, "KLUIS_CLIENT_ID", id) != KL_OK) {
+        return KL_INVALID_ARGUMENT;
     }
     (void)snprintf(f->client_id, sizeof f->client_id, "%s", id);
     f->settings.client_id = f->client_id;
@@ -421,7 +509,7 @@ struct login {
 };
 
 /* Reads the saved session. An unreadable file is ignored, since the next login replaces it. */
-static void read_login(const struct source *from, struct found *f, struct login *out)
+static enum kl_status read_login(const struct source *from, struct found *f, struct login *out)
 {
     char unused[1];
     const struct source quiet = {from->env, from->ctx, unused, sizeof unused};
@@ -431,10 +519,12 @@ static void read_login(const struct source *from, struct found *f, struct login 
                            config == NULL || config[0] != '/' ? "~/.config" : config);
     struct timespec now;
     uint64_t expires = 0;
+    enum kl_status st;
 
-    if (n < 0 || n >= PATH_LEN_MAX || expand(&quiet, named, out->path) != KL_OK ||
-        read_file(&quiet, "session", out->path, f->session, SESSION_MAX) != KL_OK) {
-        return;
+    st = n < 0 || n >= PATH_LEN_MAX ? KL_IO : expand(&quiet, named, out->path);
+    st = st == KL_OK ? read_file(&quiet, "session", out->path, f->session, SESSION_MAX) : st;
+    if (st != KL_OK) {
+        return st == KL_NO_MEMORY ? complain(from, st, "%s", kl_status_info(st)->text) : KL_OK;
     }
     (void)clock_gettime(CLOCK_REALTIME, &now);
     out->saved = parse_session(f->session);
@@ -442,6 +532,7 @@ static void read_login(const struct source *from, struct found *f, struct login 
     out->current = out->here &&
                    kl_datetime_parse(out->saved.expires, KL_DATETIME_STRICT, &expires) &&
                    expires > (uint64_t)now.tv_sec;
+    return KL_OK;
 }
 
 static void use_login(const struct login *login, struct found *f)
@@ -519,7 +610,9 @@ static enum kl_status find_token(const struct source *from, struct found *f)
     const char *client = from->env(from->ctx, "KLUIS_CLIENT_ID");
     struct login login = {.here = false};
 
-    read_login(from, f, &login);
+    if (read_login(from, f, &login) != KL_OK) {
+        return KL_NO_MEMORY;
+    }
     f->settings.profile_token_file = f->said[KEY_TOKEN_FILE];
     f->settings.token_file_is_fallback =
         token == NULL && path != NULL && fallback != NULL && strcmp(path, fallback) == 0;

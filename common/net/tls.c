@@ -9,6 +9,7 @@
 
 #include "common/alloc.h"
 #include "common/names.h"
+#include "common/text.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -48,20 +49,20 @@ static int no_password(char *buf, int size, int writing, void *arg)
     return -1;
 }
 
-static enum kl_status readable(const char *what, const char *file, char *err, size_t err_len)
+static enum kl_status open_pem(const char *what, const char *file, BIO **out, char *err,
+                               size_t err_len)
 {
-    FILE *f;
-
     if (file == NULL) {
         (void)snprintf(err, err_len, "a TLS %s file is required, but none was given", what);
         return KL_INVALID_ARGUMENT;
     }
-    f = fopen(file, "re");
-    if (f == NULL) {
-        (void)snprintf(err, err_len, "%s file %s: %s", what, file, strerror(errno));
-        return KL_IO;
+    *out = kl_pem_from_file(file);
+    if (*out == NULL) {
+        const int error = errno;
+
+        (void)snprintf(err, err_len, "%s file %s: %s", what, file, strerror(error));
+        return error == ENOMEM ? KL_NO_MEMORY : KL_IO;
     }
-    (void)fclose(f);
     return KL_OK;
 }
 
@@ -216,19 +217,40 @@ static enum kl_status check_node(SSL_CTX *ctx, const struct kl_tls_files *files,
     return KL_INVALID_ARGUMENT;
 }
 
-static enum kl_status load_own(SSL_CTX *ctx, const struct kl_tls_files *files, char *err,
-                               size_t err_len)
+/* Uses the first certificate of a PEM text as the context's own, and the others as its chain. */
+static bool use_chain(SSL_CTX *ctx, BIO *pem)
 {
-    enum kl_status st = readable("certificate", files->cert_file, err, err_len);
+    X509 *cert = PEM_read_bio_X509_AUX(pem, NULL, no_password, NULL);
+    bool ok = cert != NULL && SSL_CTX_use_certificate(ctx, cert) == 1;
 
-    if (st == KL_OK) {
-        st = readable("key", files->key_file, err, err_len);
+    X509_free(cert);
+    while (ok && (cert = PEM_read_bio_X509(pem, NULL, no_password, NULL)) != NULL) {
+        ok = SSL_CTX_add1_chain_cert(ctx, cert) == 1;
+        X509_free(cert);
     }
-    if (st != KL_OK) {
-        return st;
+    /* Any other error than the end of the text means that a certificate is damaged. */
+    if (!ok || ERR_GET_LIB(ERR_peek_last_error()) != ERR_LIB_PEM ||
+        ERR_GET_REASON(ERR_peek_last_error()) != PEM_R_NO_START_LINE) {
+        return false;
     }
     ERR_clear_error();
-    if (SSL_CTX_use_certificate_chain_file(ctx, files->cert_file) != 1) {
+    return true;
+}
+
+static bool use_key(SSL_CTX *ctx, BIO *pem)
+{
+    EVP_PKEY *key = PEM_read_bio_PrivateKey(pem, NULL, no_password, NULL);
+    const bool ok = key != NULL && SSL_CTX_use_PrivateKey(ctx, key) == 1;
+
+    EVP_PKEY_free(key);
+    return ok;
+}
+
+static enum kl_status use_own(SSL_CTX *ctx, const struct kl_tls_files *files, BIO *chain, BIO *key,
+                              char *err, size_t err_len)
+{
+    ERR_clear_error();
+    if (!use_chain(ctx, chain)) {
         const int reason = ERR_GET_REASON(ERR_peek_last_error());
         const bool weak = reason == SSL_R_EE_KEY_TOO_SMALL || reason == SSL_R_CA_KEY_TOO_SMALL ||
                           reason == SSL_R_CA_MD_TOO_WEAK;
@@ -239,8 +261,7 @@ static enum kl_status load_own(SSL_CTX *ctx, const struct kl_tls_files *files, c
                             : "it must be in PEM format, with a line break after each certificate");
         return KL_CRYPTO;
     }
-    if (SSL_CTX_use_PrivateKey_file(ctx, files->key_file, SSL_FILETYPE_PEM) != 1 &&
-        ERR_GET_REASON(ERR_peek_last_error()) != X509_R_KEY_VALUES_MISMATCH) {
+    if (!use_key(ctx, key) && ERR_GET_REASON(ERR_peek_last_error()) != X509_R_KEY_VALUES_MISMATCH) {
         (void)snprintf(err, err_len,
                        "key file %s cannot be loaded (%s); it must hold a private key in PEM "
                        "format, without a password",
@@ -253,6 +274,20 @@ static enum kl_status load_own(SSL_CTX *ctx, const struct kl_tls_files *files, c
         return KL_CRYPTO;
     }
     return files->cluster == NULL ? KL_OK : check_node(ctx, files, err, err_len);
+}
+
+static enum kl_status load_own(SSL_CTX *ctx, const struct kl_tls_files *files, char *err,
+                               size_t err_len)
+{
+    BIO *chain = NULL;
+    BIO *key = NULL;
+    enum kl_status st = open_pem("certificate", files->cert_file, &chain, err, err_len);
+
+    st = st == KL_OK ? open_pem("key", files->key_file, &key, err, err_len) : st;
+    st = st == KL_OK ? use_own(ctx, files, chain, key, err, err_len) : st;
+    BIO_free(chain);
+    BIO_free(key);
+    return st;
 }
 
 /* A verification callback that records which certificate is expired or not yet valid, because
@@ -281,9 +316,8 @@ static int note_date(int ok, X509_STORE_CTX *store)
 }
 
 /* Trusts the certificates in a PEM text. Returns false if there is none, or if any is damaged. */
-static bool trust_pem(SSL_CTX *ctx, struct kl_bytes pem)
+static bool trust_pem(SSL_CTX *ctx, BIO *in)
 {
-    BIO *in = pem.len > INT_MAX ? NULL : BIO_new_mem_buf(pem.ptr, (int)pem.len);
     STACK_OF(X509_INFO) *all =
         in == NULL ? NULL : PEM_X509_INFO_read_bio(in, NULL, no_password, NULL);
     bool any = false;
@@ -296,7 +330,6 @@ static bool trust_pem(SSL_CTX *ctx, struct kl_bytes pem)
         ok = cert == NULL || X509_STORE_add_cert(SSL_CTX_get_cert_store(ctx), cert) == 1;
     }
     sk_X509_INFO_pop_free(all, X509_INFO_free);
-    BIO_free(in);
     return any && ok;
 }
 
@@ -304,15 +337,22 @@ static enum kl_status load_ca(SSL_CTX *ctx, const struct kl_tls_files *files, ch
                               size_t err_len)
 {
     const bool given = files->ca_pem.len != 0;
-    enum kl_status st = given ? KL_OK : readable("CA", files->ca_file, err, err_len);
+    BIO *pem = given ? kl_pem_from_text(files->ca_pem) : NULL;
+    enum kl_status st = given ? KL_OK : open_pem("CA", files->ca_file, &pem, err, err_len);
+    bool trusted;
 
     if (st != KL_OK) {
         return st;
     }
     ERR_clear_error();
-    if (given ? !trust_pem(ctx, files->ca_pem)
-              : SSL_CTX_load_verify_file(ctx, files->ca_file) != 1) {
-        (void)snprintf(err, err_len, "CA file %s: %s", files->ca_file, last_error());
+    trusted = trust_pem(ctx, pem);
+    BIO_free(pem);
+    if (!trusted) {
+        (void)snprintf(err, err_len, "CA file %s: %s", files->ca_file,
+                       ERR_peek_last_error() != 0
+                           ? last_error()
+                           : "no certificate found; the file must be in PEM format, with a line "
+                             "-----BEGIN CERTIFICATE-----");
         return KL_CRYPTO;
     }
     SSL_CTX_set_verify(ctx, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, note_date);

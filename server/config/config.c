@@ -15,6 +15,7 @@
 #include "common/alloc.h"
 #include "common/buf.h"
 #include "common/names.h"
+#include "common/text.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -27,7 +28,7 @@
 
 static const char blanks[] = KL_CONFIG_BLANKS;
 /* Some editors start UTF-8 files with this mark. */
-static const char byte_order_mark[] = "\xef\xbb\xbf";
+static const char byte_order_mark[] = KL_BYTE_ORDER_MARK;
 
 static const char *const section_names[] = {"", "cluster", "this", "node", "principal", "region"};
 
@@ -740,7 +741,7 @@ static enum kl_status parse_text(struct kl_config_parser *p, const char *text)
     enum kl_status st = KL_OK;
 
     while (*text != '\0' && st == KL_OK) {
-        size_t n = strcspn(text, "\n");
+        size_t n = strcspn(text, "\r\n");
 
         p->line++;
         if (n >= sizeof line) {
@@ -749,7 +750,7 @@ static enum kl_status parse_text(struct kl_config_parser *p, const char *text)
         memcpy(line, text, n);
         line[n] = '\0';
         st = parse_line(p, line);
-        text += n + (text[n] == '\n' ? 1 : 0);
+        text += n + (text[n] == '\0' ? 0 : text[n] == '\r' && text[n + 1] == '\n' ? 2 : 1);
     }
     return st;
 }
@@ -832,7 +833,7 @@ static enum kl_status read_file(int fd, const char *path, struct kl_buf *text, c
         (void)snprintf(err, err_len, "%s: no memory to read the configuration", path);
     } else if (strlen((const char *)text->ptr) + 1 != text->len) {
         (void)snprintf(err, err_len, "%s: %s", path,
-                       text->len > 2 && (text->ptr[0] >= 0xfe || text->ptr[1] == 0)
+                       text->len > 2 && kl_text_is_utf16(kl_buf_bytes(text))
                            ? "the file is saved as UTF-16; save it as UTF-8"
                            : "the file contains a NUL byte, so it is not a text file");
         st = KL_INVALID_ARGUMENT;

@@ -152,10 +152,3 @@ char *kl_file_line(char *text)
     text[n] = '\0';
     return text;
 }
-
-bool kl_file_is_utf16(struct kl_bytes text)
-{
-    return text.len >= 2 && ((text.ptr[0] == 0xff && text.ptr[1] == 0xfe) ||
-                             (text.ptr[0] == 0xfe && text.ptr[1] == 0xff) ||
-                             (text.ptr[0] != 0) != (text.ptr[1] != 0));
-}

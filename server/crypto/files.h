@@ -29,8 +29,6 @@ void kl_file_put_back(const char *kept, const char *path);
 /* Strips the byte-order mark and line ends that editors leave around the single line of a key or
  * token file. Returns a pointer to the line inside `text`. */
 char *kl_file_line(char *text);
-/* Returns true if the text looks like UTF-16, as some editors save it. */
-bool kl_file_is_utf16(struct kl_bytes text);
 
 enum kl_guard {
     KL_GUARD_CHANGE, /* Other users must not be able to modify or replace the file. */

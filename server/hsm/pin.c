@@ -3,6 +3,7 @@
 
 #include "common/alloc.h"
 #include "common/fs/files.h"
+#include "common/text.h"
 #include "server/crypto/files.h"
 
 #include <errno.h>
@@ -17,7 +18,7 @@ static const char *take_line(struct kl_pin *pin, size_t n)
     const char *line;
     size_t len;
 
-    if (kl_file_is_utf16(kl_bytes_of(pin->text, n))) {
+    if (kl_text_is_utf16(kl_bytes_of(pin->text, n))) {
         return "the file is saved as UTF-16; save it as plain text";
     }
     line = strlen(pin->text) == n ? kl_file_line(pin->text) : "";

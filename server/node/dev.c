@@ -3,6 +3,7 @@
 
 #include "common/alloc.h"
 #include "common/names.h"
+#include "common/text.h"
 #include "server/auth/auth.h"
 #include "server/crypto/files.h"
 #include "server/crypto/keyring/keyring.h"
@@ -102,6 +103,11 @@ static enum kl_status dev_token(const char *dir, char sha256_hex[65], char *err,
     }
     if (fd >= 0) {
         (void)close(fd);
+    }
+    if (st == KL_OK && kl_text_is_utf16(kl_bytes_of(text, (size_t)n))) {
+        (void)snprintf(err, err_len, "%s: the file is saved as UTF-16; save it as plain text",
+                       path);
+        st = KL_CORRUPT;
     }
     line = kl_file_line(text);
     if (st == KL_OK && strlen(line) != TOKEN_HEX) {

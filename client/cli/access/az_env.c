@@ -292,6 +292,16 @@ static bool ask_https(const struct places *p, struct https_ca *out)
     return false;
 }
 
+static bool is_plain_pem(const char *ca_file)
+{
+    X509_STORE *store = kl_cli_must(X509_STORE_new());
+    const bool ok = X509_STORE_load_file(store, ca_file) == 1;
+
+    X509_STORE_free(store);
+    ERR_clear_error();
+    return ok;
+}
+
 /* Replaces the cluster's CA file with the one that verifies the HTTPS certificate. */
 static void choose_ca(struct places *p)
 {
@@ -302,6 +312,11 @@ static void choose_ca(struct places *p)
         kl_cli_warn(p->cli,
                     "kluis: warning: the endpoints do not answer on the HTTPS port, so the HTTPS "
                     "certificate is assumed to come from the cluster's CA.\n");
+    } else if (found.file == NULL && !is_plain_pem(p->ca)) {
+        kl_cli_warn(p->cli,
+                    "kluis: warning: other programs cannot read %s; save it as UTF-8 with LF line "
+                    "ends.\n",
+                    p->ca);
     } else if (found.file == NULL) {
         kl_cli_warn(
             p->cli,

@@ -481,8 +481,9 @@ static int read_certificate(struct kl_cli *cli, ProtobufCBinaryData *out)
     static const char begin[] = "-----BEGIN CERTIFICATE-----", end[] = "-----END CERTIFICATE-----";
     const char *path = cli->args.text[KL_OPT_CERTIFICATE];
     uint8_t *file = NULL;
-    char *from;
-    char *to;
+    const char *text;
+    const char *from;
+    const char *to;
     int code;
 
     if (path == NULL) {
@@ -492,12 +493,14 @@ static int read_certificate(struct kl_cli *cli, ProtobufCBinaryData *out)
     if (code != KL_CLI_OK) {
         return code;
     }
-    from = strstr((char *)file, begin);
+    text = (const char *)kl_cli_saved_pem(cli, kl_bytes_of(file, out->len)).ptr;
+    from = strstr(text, begin);
     to = from == NULL ? NULL : strstr(from, end);
     out->data = file;
     if (to != NULL) {
-        *out = (ProtobufCBinaryData){(size_t)(to - from) + sizeof end - 1, (uint8_t *)from};
-    } else if (strstr((char *)file, "-----BEGIN") != NULL || out->len == 0) {
+        *out =
+            (ProtobufCBinaryData){(size_t)(to - from) + sizeof end - 1, (uint8_t *)kl_cli_pb(from)};
+    } else if (strstr(text, "-----BEGIN") != NULL || out->len == 0) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
                                "%s has no certificate; give a PEM or DER certificate file", path);
     }

@@ -78,6 +78,7 @@ int kl_cli_trust_list(struct kl_cli *cli)
 static int read_text(struct kl_cli *cli, enum kl_cli_opt option, const char *what, char **out)
 {
     const char *path = cli->args.text[option];
+    const char *decoded;
     struct kl_bytes text;
     uint8_t *bytes = NULL;
     size_t n = 0;
@@ -86,12 +87,13 @@ static int read_text(struct kl_cli *cli, enum kl_cli_opt option, const char *wha
     if (path == NULL || code != KL_CLI_OK) {
         return code;
     }
-    if (!kl_cli_plain_text(cli, kl_bytes_of(bytes, n), &text) || !kl_cli_utf8(text.ptr, text.len) ||
-        (text.len != 0 && memchr(text.ptr, 0, text.len) != NULL)) {
+    decoded = kl_cli_text_of(cli, kl_bytes_of(bytes, n));
+    text = kl_bytes_str(decoded == NULL ? "" : decoded);
+    if (decoded == NULL || !kl_cli_utf8(text.ptr, text.len)) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s is not UTF-8 text; it must hold the %s",
                                path, what);
     }
-    while (text.len != 0 && strchr("\r\n", text.ptr[text.len - 1]) != NULL) {
+    while (text.len != 0 && text.ptr[text.len - 1] == '\n') {
         text.len--;
     }
     /* An empty field would select discovery, the system's CAs or a public client. */

@@ -8,6 +8,7 @@
 #include "client/cli/util/util.h"
 #include "common/fips.h"
 #include "common/os/datetime.h"
+#include "common/text.h"
 
 #include <openssl/err.h>
 #include <openssl/pem.h>
@@ -353,7 +354,7 @@ uint64_t kl_cli_crl_expiry_s(struct kl_bytes der)
 
 uint64_t kl_cli_pem_file_expiry_s(const char *path)
 {
-    BIO *file = BIO_new_file(path, "r");
+    BIO *file = kl_pem_from_file(path);
     uint64_t latest_s = 0;
     X509 *x;
 

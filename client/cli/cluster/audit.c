@@ -299,6 +299,7 @@ static void find_path(struct check *c)
 static int read_key(struct check *c)
 {
     const char *path = c->cli->args.text[KL_OPT_KEY_FILE];
+    const char *hex;
     uint8_t *text = NULL;
     size_t n = 0;
     int code;
@@ -308,11 +309,12 @@ static int read_key(struct check *c)
     if (code != KL_CLI_OK) {
         return code;
     }
-    while (n != 0 && strchr(" \r\n", text[n - 1]) != NULL) {
-        text[--n] = '\0';
+    hex = kl_cli_text_of(c->cli, kl_bytes_of(text, n));
+    n = hex == NULL ? 0 : strlen(hex);
+    while (n != 0 && strchr(" \n", hex[n - 1]) != NULL) {
+        n--;
     }
-    return strlen((const char *)text) == n &&
-                   kl_hex_decode((const char *)text, c->key, sizeof c->key) == KL_OK
+    return n != 0 && kl_hex_decode(kl_cli_copy_text(c->cli, hex, n), c->key, sizeof c->key) == KL_OK
                ? KL_CLI_OK
                : kl_cli_complain(c->cli, KL_CLI_BAD_INPUT,
                                  "%s: an audit log key must be %d hex digits", path,

@@ -226,15 +226,19 @@ static int import_blob(struct kl_cli *cli, const char *path)
     struct kluis_key *key = NULL;
     uint8_t *file = NULL;
     size_t n = 0;
+    const char *text;
+    struct kl_bytes blob;
     enum kluis_status st;
     int code = kl_cli_read(cli, path, KL_KEY_FILE_MAX, "key transfer blob", &file, &n);
 
     if (code != KL_CLI_OK) {
         return code;
     }
-    kl_cli_warn_ignored(cli, KL_KEY_FILE_TRANSFER, kl_bytes_of(file, n));
-    st = kluis_key_import_byok(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), file, n,
-                               &options, 0, &key);
+    text = kl_cli_text_of(cli, kl_bytes_of(file, n));
+    blob = text == NULL ? kl_bytes_of(file, n) : kl_bytes_str(text);
+    kl_cli_warn_ignored(cli, KL_KEY_FILE_TRANSFER, blob);
+    st = kluis_key_import_byok(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), blob.ptr,
+                               blob.len, &options, 0, &key);
     return finish(cli, st, key);
 }
 

@@ -52,10 +52,12 @@ int kl_cli_document(struct kl_cli *cli, enum kl_cli_opt option, json_t **out)
         if (code != KL_CLI_OK) {
             return code;
         }
-        if (!kl_cli_plain_text(cli, kl_bytes_of(file, n), &bytes)) {
+        text = kl_cli_text_of(cli, kl_bytes_of(file, n));
+        if (text == NULL) {
             return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
                                    "%s: the file is not UTF-8 or UTF-16 text", name);
         }
+        bytes = kl_bytes_str(text);
     }
     *out = json_loadb((const char *)bytes.ptr, bytes.len, JSON_REJECT_DUPLICATES, &error);
     if (*out == NULL) {

@@ -260,7 +260,7 @@ int kl_cli_password(struct kl_cli *cli, const char **out)
     enum { PASSWORD_MAX = 1024 };
     const char *path = cli->args.text[KL_OPT_PASSWORD_FILE];
     const struct kl_cli_use *as_text = kl_cli_use_of(cli->command, KL_OPT_PASSWORD);
-    struct kl_bytes text;
+    const char *text;
     uint8_t *bytes = NULL;
     size_t n = 0;
     int code;
@@ -285,14 +285,13 @@ int kl_cli_password(struct kl_cli *cli, const char **out)
     if (code != KL_CLI_OK) {
         return code;
     }
-    if (!kl_cli_plain_text(cli, kl_bytes_of(bytes, n), &text)) {
+    n -= n > 2 && bytes[n - 1] == 0 && memchr(bytes, 0, n - 1) == NULL; /* a string's terminator */
+    text = kl_cli_text_of(cli, kl_bytes_of(bytes, n));
+    if (text == NULL) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
                                "the password file %s is not valid text; save it as UTF-8", path);
     }
-    for (n = 0; n < text.len && text.ptr[n] != '\r' && text.ptr[n] != '\n';) {
-        n++;
-    }
-    *out = kl_cli_copy_text(cli, (const char *)text.ptr, n);
+    *out = kl_cli_copy_text(cli, text, strcspn(text, "\n"));
     if ((*out)[0] == '\0' && (as_text == NULL || as_text->if_empty != KL_EMPTY_ALLOWED)) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
                                "the first line of %s is empty; it must hold the password",

@@ -1,6 +1,8 @@
 /* Decodes text and PEM files as editors, Windows tools and spreadsheets save them. */
 #include "client/cli/util/util.h"
 
+#include "common/text.h"
+
 enum { PEM_LINE = 64 };
 
 bool kl_cli_skip(const char **p, const char *word)
@@ -12,34 +14,16 @@ bool kl_cli_skip(const char **p, const char *word)
     return there;
 }
 
-/* Returns the file's text with LF line endings and no byte order mark, or NULL if it contains a
- * NUL or invalid UTF-16. UTF-16 without a mark is recognised by the zero byte in its first
- * character. */
-static const char *lines_of(struct kl_cli *cli, struct kl_bytes file)
+const char *kl_cli_text_of(struct kl_cli *cli, struct kl_bytes file)
 {
-    const bool wide = file.len >= 2 && (file.ptr[0] == 0) != (file.ptr[1] == 0);
-    struct kl_bytes text;
-    size_t n = 0;
-    char *out;
+    char *text = kl_cli_alloc(cli, kl_text_room(file.len));
 
-    if (!(wide ? kl_cli_from_utf16(cli, file, file.ptr[0] == 0, &text)
-               : kl_cli_plain_text(cli, file, &text))) {
-        return NULL;
-    }
-    /* Drops a trailing Ctrl-Z, the DOS end-of-file marker. */
-    text.len -= text.len != 0 && text.ptr[text.len - 1] == 0x1a;
-    out = kl_cli_alloc(cli, text.len + 1);
-    for (size_t i = 0; i < text.len; i++) {
-        if (text.ptr[i] != '\n' || i == 0 || text.ptr[i - 1] != '\r') {
-            out[n++] = (char)(text.ptr[i] == '\r' ? '\n' : text.ptr[i]);
-        }
-    }
-    return strlen(out) == n ? out : NULL;
+    return kl_text_decode(file, text) ? text : NULL;
 }
 
 int kl_cli_saved_text(struct kl_cli *cli, const char *path, struct kl_bytes file, const char **out)
 {
-    const char *text = lines_of(cli, file);
+    const char *text = kl_cli_text_of(cli, file);
     size_t line = 1;
 
     if (text == NULL) {
@@ -126,7 +110,7 @@ static bool copy_block(const char **p, struct kl_buf *to)
 
 struct kl_bytes kl_cli_saved_pem(struct kl_cli *cli, struct kl_bytes file)
 {
-    const char *p = lines_of(cli, file);
+    const char *p = kl_cli_text_of(cli, file);
     struct kl_buf pem = KL_BUF(SIZE_MAX);
     /* A JSON Web Key is returned unchanged, even if it contains PEM text. */
     bool whole = p != NULL && strstr(p, "\"kty\"") == NULL;

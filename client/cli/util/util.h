@@ -121,6 +121,8 @@ struct kl_bytes kl_cli_to_utf16(struct kl_cli *cli, struct kl_bytes text, bool b
 /* ---- text_encoding.c: text files; the results stay valid until the command ends ---- */
 /* Advances *p past `word` and returns true if the text at *p starts with that word. */
 bool kl_cli_skip(const char **p, const char *word);
+/* Returns the text of a file as kl_text_decode() converts it, or NULL if the file is not text. */
+const char *kl_cli_text_of(struct kl_cli *cli, struct kl_bytes file);
 /* Converts a UTF-8 or UTF-16 file to UTF-8 with LF line endings and no byte order mark. Reports an
  * error for any other encoding, and returns the exit code. */
 int kl_cli_saved_text(struct kl_cli *cli, const char *path, struct kl_bytes file, const char **out);

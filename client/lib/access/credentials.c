@@ -12,6 +12,7 @@
 #include "common/names.h"
 #include "common/os/fork.h"
 #include "common/os/os.h"
+#include "common/text.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -76,6 +77,31 @@ static enum kl_status read_file(const char *path, size_t max, struct kl_buf *out
     return st;
 }
 
+/* Replaces the content of the credentials' file with its plain text, followed by a NUL. */
+static enum kl_status decode(const struct kl_credentials *c, struct kl_buf *file)
+{
+    BIO *pem = NULL;
+    struct kl_buf text = KL_BUF(kl_text_room(file->len));
+    uint8_t *at = NULL;
+    enum kl_status st = kl_buf_grow(&text, kl_text_room(file->len), &at);
+
+    if (st == KL_OK && c->kind == CERTIFICATE) {
+        size_t n = 0;
+
+        kl_fork_block();
+        pem = kl_pem_from_text(kl_buf_bytes(file));
+        st = pem == NULL ? KL_NO_MEMORY : KL_OK;
+        at[pem != NULL && BIO_read_ex(pem, at, file->len, &n) == 1 ? n : 0] = '\0';
+        BIO_free(pem);
+        kl_fork_unblock();
+    } else if (st == KL_OK) {
+        (void)kl_text_decode(kl_buf_bytes(file), (char *)at); /* Only the first line matters. */
+    }
+    kl_buf_wipe(file);
+    *file = text;
+    return st;
+}
+
 /* Returns the proof in the text of the credentials' file, which is modified. Returns NULL, with an
  * explanation, if there is none. */
 static const char *proof_in(const struct kl_credentials *c, const char *path, char *text)
@@ -86,7 +112,9 @@ static const char *proof_in(const struct kl_credentials *c, const char *path, ch
         return text;
     }
     if (c->kind == FOREIGN) {
-        text[strcspn(text, " \t\r\n")] = '\0';
+        text += strspn(text, " \t\n");
+        text[strcspn(text, " \t\n")] = '\0';
+        proof = kl_text_unquote(text); /* A JWT has no quotes of its own. */
     } else {
         proof = c->endpoints == NULL ? kl_settings_first_line(text)
                                      : kl_settings_session_token(text, c->endpoints);
@@ -317,6 +345,7 @@ static enum kl_status from_file(enum kind kind, const char *client_id, const cha
     kl_file_lasting_name(path, name);
     c = create(kind, client_id, name);
     st = c == NULL ? KL_NO_MEMORY : read_file(path, file_max(c), &text);
+    st = st == KL_OK ? decode(c, &text) : st;
     if (st == KL_OK) {
         proof = proof_in(c, path, (char *)text.ptr);
         st = proof == NULL ? KL_IO : KL_OK;
@@ -407,8 +436,9 @@ enum kl_status kl_credentials_reread(const struct kl_credentials *old, struct kl
         kl_client_explain("cannot read %s: %s", old->path, strerror(errno));
         return KL_IO;
     }
-    proof = proof_in(old, old->path, (char *)text.ptr);
-    st = proof == NULL ? KL_IO : KL_OK;
+    st = decode(old, &text);
+    proof = st == KL_OK ? proof_in(old, old->path, (char *)text.ptr) : NULL;
+    st = st == KL_OK && proof == NULL ? KL_IO : st;
     if (st == KL_OK && strcmp(proof, old->proof) != 0) {
         struct kl_credentials *c = create(old->kind, old->client_id, old->path);
 

@@ -9,6 +9,7 @@
 #include "common/fs/files.h"
 #include "common/names.h"
 #include "common/os/os.h"
+#include "common/text.h"
 #include "server/crypto/files.h"
 #include "server/crypto/memory.h"
 
@@ -112,7 +113,7 @@ static const char *key_of(struct kl_bytes file, uint8_t out[KL_KEY_LEN])
     is = strlen(line) == HEX_LEN && kl_hex_decode(line, out, KL_KEY_LEN) == KL_OK;
     kl_wipe(text, sizeof text);
     return is ? NULL
-           : kl_file_is_utf16(file)
+           : kl_text_is_utf16(file)
                ? "the file must hold one line of 64 hex digits and nothing else, but it is saved "
                  "as UTF-16; save it as plain text"
                : "the file must hold one line of 64 hex digits and nothing else";

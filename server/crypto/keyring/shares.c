@@ -3,6 +3,7 @@
 
 #include "common/alloc.h"
 #include "common/names.h"
+#include "common/text.h"
 #include "server/crypto/files.h"
 #include "server/crypto/memory.h"
 
@@ -235,7 +236,7 @@ enum kl_status kl_share_parse(struct kl_bytes text, struct kl_share *out, const 
     const bool whole = split(text, line, f);
     enum kl_status st = KL_INVALID_ARGUMENT;
 
-    if (kl_file_is_utf16(text)) {
+    if (kl_text_is_utf16(text)) {
         *why = "the share is saved as UTF-16; save it as plain text";
     } else if (strcmp(line, head) != 0) {
         *why = "the text is not a share: a share starts with kluis-share";

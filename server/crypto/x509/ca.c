@@ -8,6 +8,7 @@
 #include "common/alloc.h"
 #include "common/limits.h"
 #include "common/names.h"
+#include "common/text.h"
 #include "server/crypto/files.h"
 #include "server/crypto/x509/impl.h"
 
@@ -71,19 +72,17 @@ static enum kl_status paths_of(const char *dir, const char *name, const struct c
 /* Copies all certificates of a PEM file except the first to `out`. */
 static bool copy_others(const char *path, BIO *out)
 {
-    FILE *f = fopen(path, "re");
+    BIO *f = kl_pem_from_file(path);
     bool first = true;
     bool ok = f != NULL;
     X509 *cert;
 
-    while (ok && (cert = PEM_read_X509(f, NULL, NULL, NULL)) != NULL) {
+    while (ok && (cert = PEM_read_bio_X509(f, NULL, NULL, NULL)) != NULL) {
         ok = first || PEM_write_bio_X509(out, cert) == 1;
         first = false;
         X509_free(cert);
     }
-    if (f != NULL) {
-        (void)fclose(f);
-    }
+    BIO_free(f);
     ERR_clear_error(); /* Reaching the end of the file leaves an entry in OpenSSL's error queue. */
     return ok;
 }
@@ -114,13 +113,13 @@ static enum kl_status save(const char *path, X509 *cert, EVP_PKEY *key, const ch
 
 static enum kl_status load_cert(const char *path, const struct complaint *c, X509 **cert)
 {
-    FILE *f = fopen(path, "re");
+    BIO *f = kl_pem_from_file(path);
 
     if (f == NULL) {
         return complain(c, KL_IO, path, strerrordesc_np(errno));
     }
-    *cert = PEM_read_X509(f, NULL, NULL, NULL);
-    (void)fclose(f);
+    *cert = PEM_read_bio_X509(f, NULL, NULL, NULL);
+    BIO_free(f);
     return *cert != NULL ? KL_OK
                          : complain(c, KL_CRYPTO, path, "the file holds no PEM certificate");
 }
@@ -129,17 +128,17 @@ static enum kl_status load_ca(const struct paths *paths, const struct complaint 
                               EVP_PKEY **key)
 {
     enum kl_status st = load_cert(paths->cert, c, cert);
-    FILE *f;
+    BIO *f;
 
     if (st != KL_OK) {
         return st;
     }
-    f = fopen(paths->key, "re");
+    f = kl_pem_from_file(paths->key);
     if (f == NULL) {
         return complain(c, KL_IO, paths->key, strerrordesc_np(errno));
     }
-    *key = PEM_read_PrivateKey(f, NULL, NULL, NULL);
-    (void)fclose(f);
+    *key = PEM_read_bio_PrivateKey(f, NULL, NULL, NULL);
+    BIO_free(f);
     if (*key == NULL || X509_check_private_key(*cert, *key) != 1) {
         return complain(c, KL_CRYPTO, paths->key,
                         "the file does not hold the private key of the CA certificate");

@@ -2,6 +2,7 @@
 #include "server/crypto/x509/validity.h"
 
 #include "common/limits.h"
+#include "common/text.h"
 #include "server/crypto/x509/ca.h"
 
 #include <errno.h>
@@ -40,7 +41,7 @@ static struct kl_validity validity_of(const X509 *cert)
  * unload(), also after a failure. */
 static enum kl_status load(const char *path, STACK_OF(X509) * *certs, char *err, size_t err_len)
 {
-    FILE *f = fopen(path, "re");
+    BIO *f = kl_pem_from_file(path);
     X509 *cert;
 
     if (f == NULL) {
@@ -49,9 +50,9 @@ static enum kl_status load(const char *path, STACK_OF(X509) * *certs, char *err,
     }
     *certs = sk_X509_new_null();
     do {
-        cert = PEM_read_X509_AUX(f, NULL, NULL, NULL);
+        cert = PEM_read_bio_X509_AUX(f, NULL, NULL, NULL);
     } while (cert != NULL && sk_X509_push(*certs, cert) > 0);
-    (void)fclose(f);
+    BIO_free(f);
     ERR_clear_error();
     if (cert != NULL) {
         X509_free(cert);

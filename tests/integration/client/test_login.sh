@@ -153,6 +153,38 @@ ann() { XDG_CONFIG_HOME=$dir/ann kluis "$@"; }
 is ann@example.org ann whoami --query name
 fails 5 'secrets/list' ann secret list --vault-name roles
 
+# ---- files as editors and Windows tools save them work like plain ones
+marked() { printf '\357\273\277'; cat; }
+cr() { tr '\n' '\r'; }
+wide() { sed 's/$/\r/' | marked | iconv -f UTF-8 -t UTF-16LE; }
+unmarked() { iconv -t UTF-16BE; }
+for saved in marked cr wide unmarked; do (
+    umask 077
+    export XDG_CONFIG_HOME=$dir/saved KLUIS_PROFILE=saved.profile
+    $saved <"$token" >saved.token
+    { cat crt; $saved <"$KLUIS_CA_FILE"; } >saved.ca
+    printf '# mine\nendpoint = "%s"\nca_file = '\''saved.ca'\''\n' "$KLUIS_ENDPOINT" | $saved >saved.profile
+    unset KLUIS_ENDPOINT KLUIS_CA_FILE
+    is token kluis whoami --token-file saved.token --query kind
+    is saved.ca kluis configure --list-defaults --query "[?name=='ca_file'].value"
+    $saved <secret >saved.secret
+    KLUIS_CLIENT_ID=$(field appId root) KLUIS_CLIENT_SECRET_FILE=saved.secret is 'Owner at /' kluis whoami --query roles
+    $saved <both >saved.pem
+    admin principal credential add --id plain --certificate saved.pem -o none
+    is plain kluis login --service-principal -u "$(field appId plain)" --certificate saved.pem --query name
+    $saved <password >saved.password
+    is ann@example.org kluis login -u ann@example.org --password-file saved.password --query name
+    for file in ca.crt node.crt node.key; do $saved <node/$file >saved.$file; done
+    sed -E "s,= .*/(ca.crt|node.crt|node.key)\$,= $dir/saved.\1," node/kluisd.conf | cr >node/saved.conf
+    "$kluisd" --check --config node/saved.conf >out 2>&1 || fail "$saved: $(cat out)"
+); done
+echo "ca_file = \"$KLUIS_CA_FILE" >profile
+fails 2 'profile:1: the value of ca_file has stray quotes' kluis whoami --profile profile
+{ echo '# mine'; echo 'output = json' | wide; } >profile
+fails 8 'mixes UTF-8 with UTF-16' kluis whoami --profile profile
+KLUIS_TOKEN=$(cr <"$token") fails 2 'contains a carriage return' kluis whoami
+if grep -qF "$(cat "$token")" err; then fail "the message has the token"; fi
+
 # ---- roles
 kluis role assignment create --assignee ann@example.org --role 'Key Vault Secrets Officer' --scope "$scope" -o none
 ann secret set --vault-name roles -n db --value x -o none

@@ -1,6 +1,7 @@
 /* Tests that secret files are written atomically, and the check for access by other users. */
 #include "tests/lib/test.h"
 
+#include "common/text.h"
 #include "server/crypto/files.h"
 
 #include <errno.h>
@@ -118,9 +119,9 @@ TEST(files, line)
     }
     (void)snprintf(text, sizeof text, "a\nb\n");
     CHECK_STR(kl_file_line(text), "a\nb");
-    CHECK(kl_file_is_utf16(kl_bytes_of("\377\376a\0", 4)));
-    CHECK(kl_file_is_utf16(kl_bytes_of("a\0b\0", 4)));
-    CHECK(!kl_file_is_utf16(kl_bytes_str("ab")));
+    CHECK(kl_text_is_utf16(kl_bytes_of("\377\376a\0", 4)));
+    CHECK(kl_text_is_utf16(kl_bytes_of("a\0b\0", 4)));
+    CHECK(!kl_text_is_utf16(kl_bytes_str("ab")));
 }
 
 /* The guard checks the modes of both the file and its parent directories. */

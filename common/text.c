@@ -1,0 +1,153 @@
+/* Implements the decoding of saved text files; see text.h. */
+#include "common/text.h"
+
+#include "common/alloc.h"
+#include "common/buf.h"
+#include "common/utf16.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <openssl/bio.h>
+#include <unistd.h>
+
+enum { PEM_FILE_MAX = 64 << 20, PART = 4096, DOS_END_OF_FILE = 0x1a };
+
+/* Returns the length of the byte order mark at the start of the text, or 0 if there is none. */
+static size_t mark_len(const uint8_t *p, size_t n)
+{
+    if (n >= 2 && ((p[0] == 0xff && p[1] == 0xfe) || (p[0] == 0xfe && p[1] == 0xff))) {
+        return 2;
+    }
+    return n >= 3 && p[0] == 0xef && p[1] == 0xbb && p[2] == 0xbf ? 3 : 0;
+}
+
+bool kl_text_is_utf16(struct kl_bytes file)
+{
+    return mark_len(file.ptr, file.len) == 2 ||
+           (file.len >= 2 && (file.ptr[0] == 0) != (file.ptr[1] == 0));
+}
+
+/* Replaces CR LF and CR with LF, in place. Returns the new length. */
+static size_t unify_line_ends(uint8_t *text, size_t len)
+{
+    bool after_cr = false;
+    size_t n = 0;
+
+    for (size_t i = 0; i < len; i++) {
+        const uint8_t c = text[i];
+
+        if (c != '\n' || !after_cr) {
+            text[n++] = c == '\r' ? (uint8_t)'\n' : c;
+        }
+        after_cr = c == '\r';
+    }
+    return n;
+}
+
+bool kl_text_decode(struct kl_bytes file, char *out)
+{
+    const size_t mark = mark_len(file.ptr, file.len);
+    uint8_t *text = (uint8_t *)out;
+    size_t n = file.len - mark;
+    bool valid = true;
+
+    if (kl_text_is_utf16(file)) {
+        const bool big = file.ptr[0] == (mark == 0 ? 0 : 0xfe);
+
+        valid = kl_utf16_decode(kl_bytes_of(file.ptr + mark, n), big, text, &n);
+    } else if (n != 0) {
+        memcpy(text, file.ptr + mark, n);
+    }
+    n -= n != 0 && text[n - 1] == DOS_END_OF_FILE;
+    n = unify_line_ends(text, n);
+    text[n] = '\0';
+    return valid && strlen(out) == n;
+}
+
+char *kl_text_unquote(char *text)
+{
+    const size_t n = strlen(text);
+
+    if (n < 2 || (text[0] != '"' && text[0] != '\'') || text[n - 1] != text[0]) {
+        return text;
+    }
+    text[n - 1] = '\0';
+    return text + 1;
+}
+
+/* ---------------------------------------------------------------- PEM */
+
+/* Reduces a PEM text to plain lines, in place, and returns them in a BIO. PEM is ASCII, so dropping
+ * the zero bytes decodes UTF-16 of either byte order, wherever it starts. */
+static BIO *pem_of(struct kl_buf *text)
+{
+    BIO *pem = text->len > INT_MAX ? NULL : BIO_new(BIO_s_mem());
+    size_t n = 0;
+
+    for (size_t i = 0; i < text->len;) {
+        const size_t mark = mark_len(text->ptr + i, text->len - i);
+
+        if (mark == 0 && text->ptr[i] != 0) {
+            text->ptr[n++] = text->ptr[i];
+        }
+        i += mark == 0 ? 1 : mark;
+    }
+    n = unify_line_ends(text->ptr, n);
+    if (pem != NULL && n != 0 && BIO_write(pem, text->ptr, (int)n) != (int)n) {
+        BIO_free(pem);
+        return NULL;
+    }
+    if (pem != NULL) {
+        (void)BIO_set_mem_eof_return(pem, 0);
+    }
+    return pem;
+}
+
+BIO *kl_pem_from_text(struct kl_bytes text)
+{
+    struct kl_buf copy = KL_BUF(text.len);
+    BIO *pem = kl_buf_put(&copy, text.ptr, text.len) == KL_OK ? pem_of(&copy) : NULL;
+
+    kl_buf_wipe(&copy);
+    return pem;
+}
+
+/* Reads the rest of a file without stdio, whose buffer would keep a copy of a key. Returns 0 or an
+ * error number. */
+static int read_rest(int fd, struct kl_buf *out)
+{
+    uint8_t part[PART];
+    int error = 0;
+
+    for (ssize_t got = 1; got != 0 && error == 0;) {
+        enum kl_status st = KL_OK;
+
+        got = read(fd, part, sizeof part);
+        if (got < 0 && errno != EINTR) {
+            error = errno;
+        } else if (got > 0 && (st = kl_buf_put(out, part, (size_t)got)) != KL_OK) {
+            error = st == KL_TOO_LARGE ? EFBIG : ENOMEM;
+        }
+    }
+    kl_wipe(part, sizeof part);
+    return error;
+}
+
+BIO *kl_pem_from_file(const char *path)
+{
+    const int fd = open(path, O_RDONLY | O_CLOEXEC | O_NOCTTY);
+    struct kl_buf text = KL_BUF(PEM_FILE_MAX);
+    BIO *pem;
+    int error;
+
+    if (fd < 0) {
+        return NULL;
+    }
+    error = read_rest(fd, &text);
+    (void)close(fd);
+    pem = error == 0 ? pem_of(&text) : NULL;
+    kl_buf_wipe(&text);
+    errno = error == 0 ? ENOMEM : error;
+    return pem;
+}
