@@ -6,10 +6,8 @@
 #include "common/utf16.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <limits.h>
 #include <openssl/bio.h>
-#include <unistd.h>
 
 enum { PEM_FILE_MAX = 64 << 20, PART = 4096, DOS_END_OF_FILE = 0x1a };
 
@@ -113,19 +111,18 @@ BIO *kl_pem_from_text(struct kl_bytes text)
     return pem;
 }
 
-/* Reads the rest of a file without stdio, whose buffer would keep a copy of a key. Returns 0 or an
- * error number. */
-static int read_rest(int fd, struct kl_buf *out)
+/* Reads the rest of a BIO. Returns 0 or an error number. */
+static int read_rest(BIO *from, struct kl_buf *out)
 {
     uint8_t part[PART];
     int error = 0;
 
-    for (ssize_t got = 1; got != 0 && error == 0;) {
+    for (int got = 1; got != 0 && error == 0;) {
         enum kl_status st = KL_OK;
 
-        got = read(fd, part, sizeof part);
+        got = BIO_read(from, part, sizeof part);
         if (got < 0 && errno != EINTR) {
-            error = errno;
+            error = errno == 0 ? EIO : errno;
         } else if (got > 0 && (st = kl_buf_put(out, part, (size_t)got)) != KL_OK) {
             error = st == KL_TOO_LARGE ? EFBIG : ENOMEM;
         }
@@ -134,18 +131,17 @@ static int read_rest(int fd, struct kl_buf *out)
     return error;
 }
 
-BIO *kl_pem_from_file(const char *path)
+BIO *kl_pem_take(BIO *file)
 {
-    const int fd = open(path, O_RDONLY | O_CLOEXEC | O_NOCTTY);
     struct kl_buf text = KL_BUF(PEM_FILE_MAX);
     BIO *pem;
     int error;
 
-    if (fd < 0) {
+    if (file == NULL) {
         return NULL;
     }
-    error = read_rest(fd, &text);
-    (void)close(fd);
+    error = read_rest(file, &text);
+    BIO_free(file);
     pem = error == 0 ? pem_of(&text) : NULL;
     kl_buf_wipe(&text);
     errno = error == 0 ? ENOMEM : error;

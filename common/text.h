@@ -32,7 +32,8 @@ char *kl_text_unquote(char *text);
  * text may have a byte order mark, be in UTF-16, and have any line ends, because such files are often
  * joined together. BIO_free() wipes the copy. */
 BIO *kl_pem_from_text(struct kl_bytes text);
-/* Does the same for a file of up to 64 MiB. Returns NULL with errno set. */
-BIO *kl_pem_from_file(const char *path);
+/* Does the same for the result of kl_os_open_bio(), which it frees. The file may have up to 64 MiB.
+ * Returns NULL with errno set, also if `file` is NULL. */
+BIO *kl_pem_take(BIO *file);
 
 #endif

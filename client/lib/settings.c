@@ -517,7 +517,6 @@ static enum kl_status read_login(const struct source *from, struct found *f, str
     char named[PATH_LEN_MAX];
     const int n = snprintf(named, sizeof named, "%s/kluis/session",
                            config == NULL || config[0] != '/' ? "~/.config" : config);
-    struct timespec now;
     uint64_t expires = 0;
     enum kl_status st;
 
@@ -526,12 +525,11 @@ static enum kl_status read_login(const struct source *from, struct found *f, str
     if (st != KL_OK) {
         return st == KL_NO_MEMORY ? complain(from, st, "%s", kl_status_info(st)->text) : KL_OK;
     }
-    (void)clock_gettime(CLOCK_REALTIME, &now);
     out->saved = parse_session(f->session);
     out->here = out->saved.token != NULL && is_for(out->saved.endpoints, &f->settings);
     out->current = out->here &&
                    kl_datetime_parse(out->saved.expires, KL_DATETIME_STRICT, &expires) &&
-                   expires > (uint64_t)now.tv_sec;
+                   expires > (uint64_t)kl_file_now_s();
     return KL_OK;
 }
 

@@ -9,6 +9,7 @@
 
 #include "common/alloc.h"
 #include "common/names.h"
+#include "common/os/os.h"
 #include "common/text.h"
 
 #include <assert.h>
@@ -56,7 +57,7 @@ static enum kl_status open_pem(const char *what, const char *file, BIO **out, ch
         (void)snprintf(err, err_len, "a TLS %s file is required, but none was given", what);
         return KL_INVALID_ARGUMENT;
     }
-    *out = kl_pem_from_file(file);
+    *out = kl_pem_take(kl_os_open_bio(file));
     if (*out == NULL) {
         const int error = errno;
 
@@ -341,8 +342,8 @@ static enum kl_status load_ca(SSL_CTX *ctx, const struct kl_tls_files *files, ch
     enum kl_status st = given ? KL_OK : open_pem("CA", files->ca_file, &pem, err, err_len);
     bool trusted;
 
-    if (st != KL_OK) {
-        return st;
+    if (pem == NULL) {
+        return given ? KL_NO_MEMORY : st;
     }
     ERR_clear_error();
     trusted = trust_pem(ctx, pem);

@@ -6,6 +6,7 @@
 #include <ftw.h>
 #include <libgen.h>
 #include <limits.h>
+#include <openssl/bio.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -69,6 +70,18 @@ bool kl_os_read_all(int fd, void *out, size_t room, size_t *len)
         }
     }
     return true;
+}
+
+BIO *kl_os_open_bio(const char *path)
+{
+    const int fd = open(path, O_RDONLY | O_CLOEXEC | O_NOCTTY);
+    BIO *file = fd < 0 ? NULL : BIO_new_fd(fd, BIO_CLOSE);
+
+    if (fd >= 0 && file == NULL) {
+        (void)close(fd);
+        errno = ENOMEM;
+    }
+    return file;
 }
 
 bool kl_os_copy(int from, int to)

@@ -7,6 +7,7 @@
 
 #include "common/bytes.h"
 
+#include <openssl/types.h>
 #include <pthread.h>
 #include <time.h>
 
@@ -23,6 +24,10 @@ bool kl_os_write_all(int fd, struct kl_bytes bytes);
  * detect a file that is too long, offer one byte more than the limit. Unlike stdio, this keeps no
  * copy of the data, which may be a secret. */
 bool kl_os_read_all(int fd, void *out, size_t room, size_t *len);
+
+/* Opens a file for reading with OpenSSL. Unlike BIO_new_file(), this keeps no copy of the data in a
+ * buffer of stdio. Returns NULL with errno set. */
+BIO *kl_os_open_bio(const char *path);
 
 /* Copies the rest of a file, which may be a secret, and flushes the copy. */
 bool kl_os_copy(int from, int to);

@@ -11,6 +11,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
+#include <unistd.h>
 
 enum {
     SHOWN_MAX = 64, /* An error message quotes at most this many bytes of an invalid value. */
@@ -58,6 +59,21 @@ static enum kl_status set_text(const struct kl_config_parser *p, const struct kl
     }
     memcpy(to, value, n + 1);
     return KL_OK;
+}
+
+/* Quotes are part of a path. They are refused only for a missing file that a node needs in order to
+ * start, because a running node may have created a directory or a log with such a name. */
+static enum kl_status set_path(const struct kl_config_parser *p, const struct kl_config_key *key,
+                               const char *value, char *to)
+{
+    const bool needed =
+        key->required || strstr(key->name, "key_file") != NULL ||
+        strcmp(key->name, "https_cert_file") == 0 || strcmp(key->name, "seal_file") == 0 ||
+        strcmp(key->name, "pkcs11_module") == 0 || strcmp(key->name, "pkcs11_pin_file") == 0;
+
+    return needed && (value[0] == '"' || value[0] == '\'') && access(value, F_OK) != 0
+               ? kl_config_bad(p, key->name, "the path must not be in quotes; remove them")
+               : set_text(p, key, value, to);
 }
 
 static enum kl_status set_name(const struct kl_config_parser *p, const struct kl_config_key *key,
@@ -478,7 +494,7 @@ enum kl_status kl_config_set_value(const struct kl_config_parser *p,
     case KIND_UUID:
         return set_name(p, key, value, to);
     case KIND_PATH:
-        return set_text(p, key, value, to);
+        return set_path(p, key, value, to);
     case KIND_ADDRESS:
         return is_address(value)
                    ? set_text(p, key, value, to)

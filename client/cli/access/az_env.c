@@ -8,18 +8,15 @@
 #include "client/cli/output/output.h"
 #include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
+#include "common/fetch/served_chain.h"
 #include "common/limits.h"
 
 #include <limits.h>
 #include <netdb.h>
-#include <openssl/err.h>
-#include <openssl/ssl.h>
 #include <signal.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
-#include <sys/socket.h>
-#include <unistd.h>
 
 enum { ADDRESSES_MAX = 2 * KL_CLI_ENDPOINTS_MAX, DOMAIN_MAX = 200, HTTPS_PORT = 443 };
 
@@ -166,68 +163,11 @@ struct https_ca {
     const char *issuer; /* The name of the CA at which the server's chain ends. */
 };
 
-enum { HANDSHAKE_WAIT_S = 2, ISSUER_LEN = 256 };
-
-/* Returns a connected socket whose reads and writes time out, or -1. */
-static int connect_to(const char *address, const char *port)
-{
-    const struct addrinfo hints = {.ai_socktype = SOCK_STREAM,
-                                   .ai_flags = AI_NUMERICHOST | AI_NUMERICSERV};
-    const struct timeval wait = {.tv_sec = HANDSHAKE_WAIT_S};
-    struct addrinfo *to;
-    int fd;
-
-    if (getaddrinfo(address, port, &hints, &to) != 0) {
-        return -1;
-    }
-    fd = socket(to->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    if (fd >= 0 && (setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &wait, sizeof wait) != 0 ||
-                    setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &wait, sizeof wait) != 0 ||
-                    connect(fd, to->ai_addr, to->ai_addrlen) != 0)) {
-        (void)close(fd);
-        fd = -1;
-    }
-    freeaddrinfo(to);
-    return fd;
-}
-
-/* Returns the unverified chain that a server presents for a host name, or NULL. */
-static STACK_OF(X509) * fetch_chain(int fd, char *name)
-{
-    SSL_CTX *ctx = SSL_CTX_new(TLS_client_method());
-    SSL *ssl = ctx == NULL ? NULL : SSL_new(ctx);
-    void (*const before)(int) = signal(SIGPIPE, SIG_IGN);
-    STACK_OF(X509) *chain = NULL;
-
-    if (ssl != NULL && SSL_set_fd(ssl, fd) == 1 && SSL_set_tlsext_host_name(ssl, name) == 1 &&
-        SSL_connect(ssl) == 1 && sk_X509_num(SSL_get_peer_cert_chain(ssl)) > 0) {
-        chain = X509_chain_up_ref(SSL_get_peer_cert_chain(ssl));
-        (void)SSL_shutdown(ssl);
-    }
-    (void)signal(SIGPIPE, before);
-    SSL_free(ssl);
-    SSL_CTX_free(ctx);
-    return chain;
-}
-
-/* Returns true if the chain ends at a CA in the file. Dates do not affect the choice of a file. */
-static bool verifies(const char *ca_file, STACK_OF(X509) * chain)
-{
-    X509_STORE *store = kl_cli_must(X509_STORE_new());
-    X509_STORE_CTX *check = kl_cli_must(X509_STORE_CTX_new());
-    const bool ok = X509_STORE_load_file(store, ca_file) == 1 &&
-                    X509_STORE_set_flags(store, X509_V_FLAG_NO_CHECK_TIME) == 1 &&
-                    X509_STORE_CTX_init(check, store, sk_X509_value(chain, 0), chain) == 1 &&
-                    X509_verify_cert(check) == 1;
-
-    X509_STORE_CTX_free(check);
-    X509_STORE_free(store);
-    return ok;
-}
+enum { ISSUER_LEN = 256 };
 
 /* Returns the first CA file that verifies the chain, or NULL. */
 static const char *verifying_file(struct kl_cli *cli, const char *cluster_ca,
-                                  STACK_OF(X509) * chain)
+                                  const struct kl_served_chain *chain)
 {
     const char *const files[] = {
         cluster_ca,
@@ -237,11 +177,11 @@ static const char *verifying_file(struct kl_cli *cli, const char *cluster_ca,
         "/etc/ssl/certs/ca-certificates.crt", /* Debian, Ubuntu, Alpine and Arch */
         "/etc/pki/tls/certs/ca-bundle.crt",   /* Fedora and Red Hat */
         "/etc/ssl/ca-bundle.pem",             /* SUSE */
-        X509_get_default_cert_file(),
+        "/etc/ssl/cert.pem",
     };
 
     for (size_t i = 0; i < sizeof files / sizeof files[0]; i++) {
-        if (files[i] != NULL && verifies(files[i], chain)) {
+        if (files[i] != NULL && kl_served_chain_ends_in(chain, files[i])) {
             return files[i];
         }
     }
@@ -254,25 +194,19 @@ static bool ask_address(const struct places *p, const char *address, unsigned po
                         struct https_ca *out)
 {
     struct kl_cli *cli = p->cli;
-    const int fd = connect_to(address, kl_cli_format(cli, "%u", port));
-    STACK_OF(X509) *chain =
-        fd < 0 ? NULL : fetch_chain(fd, kl_cli_format(cli, "login.%s", p->domain));
-    const bool answered = chain != NULL;
+    void (*const before)(int) = signal(SIGPIPE, SIG_IGN);
+    struct kl_served_chain *chain =
+        kl_served_chain_new(address, port, kl_cli_format(cli, "login.%s", p->domain));
+    char *issuer = kl_cli_alloc(cli, ISSUER_LEN);
 
-    if (answered) {
-        char *issuer = kl_cli_alloc(cli, ISSUER_LEN);
-
-        /* This function escapes control characters. */
-        (void)X509_NAME_oneline(X509_get_issuer_name(sk_X509_value(chain, sk_X509_num(chain) - 1)),
-                                issuer, ISSUER_LEN);
-        *out = (struct https_ca){verifying_file(cli, p->ca, chain), issuer};
+    (void)signal(SIGPIPE, before);
+    if (chain == NULL) {
+        return false;
     }
-    if (fd >= 0) {
-        (void)close(fd);
-    }
-    sk_X509_pop_free(chain, X509_free);
-    ERR_clear_error();
-    return answered;
+    kl_served_chain_issuer(chain, issuer, ISSUER_LEN);
+    *out = (struct https_ca){verifying_file(cli, p->ca, chain), issuer};
+    kl_served_chain_free(chain);
+    return true;
 }
 
 /* Asks the first endpoints for the HTTPS certificate, at the clients' port and at the node's. */
@@ -292,16 +226,6 @@ static bool ask_https(const struct places *p, struct https_ca *out)
     return false;
 }
 
-static bool is_plain_pem(const char *ca_file)
-{
-    X509_STORE *store = kl_cli_must(X509_STORE_new());
-    const bool ok = X509_STORE_load_file(store, ca_file) == 1;
-
-    X509_STORE_free(store);
-    ERR_clear_error();
-    return ok;
-}
-
 /* Replaces the cluster's CA file with the one that verifies the HTTPS certificate. */
 static void choose_ca(struct places *p)
 {
@@ -312,7 +236,7 @@ static void choose_ca(struct places *p)
         kl_cli_warn(p->cli,
                     "kluis: warning: the endpoints do not answer on the HTTPS port, so the HTTPS "
                     "certificate is assumed to come from the cluster's CA.\n");
-    } else if (found.file == NULL && !is_plain_pem(p->ca)) {
+    } else if (found.file == NULL && !kl_ca_file_is_plain(p->ca)) {
         kl_cli_warn(p->cli,
                     "kluis: warning: other programs cannot read %s; save it as UTF-8 with LF line "
                     "ends.\n",

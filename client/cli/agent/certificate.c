@@ -8,6 +8,7 @@
 #include "client/cli/util/util.h"
 #include "common/fips.h"
 #include "common/os/datetime.h"
+#include "common/os/os.h"
 #include "common/text.h"
 
 #include <openssl/err.h>
@@ -354,7 +355,7 @@ uint64_t kl_cli_crl_expiry_s(struct kl_bytes der)
 
 uint64_t kl_cli_pem_file_expiry_s(const char *path)
 {
-    BIO *file = kl_pem_from_file(path);
+    BIO *file = kl_pem_take(kl_os_open_bio(path));
     uint64_t latest_s = 0;
     X509 *x;
 

@@ -31,12 +31,17 @@ void kl_file_lasting_name(const char *path, char out[PATH_MAX])
     }
 }
 
-static bool is_quiet(const struct stat *info)
+time_t kl_file_now_s(void)
 {
     struct timespec now;
 
     (void)clock_gettime(CLOCK_REALTIME, &now);
-    return info->st_mtim.tv_sec < now.tv_sec - (time_t)(KL_FILE_CHECK_US / 1000000);
+    return now.tv_sec;
+}
+
+static bool is_quiet(const struct stat *info)
+{
+    return info->st_mtim.tv_sec < kl_file_now_s() - (time_t)(KL_FILE_CHECK_US / 1000000);
 }
 
 /* Reads an open file. Returns 0 or an error number. */

@@ -8,6 +8,7 @@
 #include "common/alloc.h"
 #include "common/limits.h"
 #include "common/names.h"
+#include "common/os/os.h"
 #include "common/text.h"
 #include "server/crypto/files.h"
 #include "server/crypto/x509/impl.h"
@@ -72,7 +73,7 @@ static enum kl_status paths_of(const char *dir, const char *name, const struct c
 /* Copies all certificates of a PEM file except the first to `out`. */
 static bool copy_others(const char *path, BIO *out)
 {
-    BIO *f = kl_pem_from_file(path);
+    BIO *f = kl_pem_take(kl_os_open_bio(path));
     bool first = true;
     bool ok = f != NULL;
     X509 *cert;
@@ -113,7 +114,7 @@ static enum kl_status save(const char *path, X509 *cert, EVP_PKEY *key, const ch
 
 static enum kl_status load_cert(const char *path, const struct complaint *c, X509 **cert)
 {
-    BIO *f = kl_pem_from_file(path);
+    BIO *f = kl_pem_take(kl_os_open_bio(path));
 
     if (f == NULL) {
         return complain(c, KL_IO, path, strerrordesc_np(errno));
@@ -133,7 +134,7 @@ static enum kl_status load_ca(const struct paths *paths, const struct complaint 
     if (st != KL_OK) {
         return st;
     }
-    f = kl_pem_from_file(paths->key);
+    f = kl_pem_take(kl_os_open_bio(paths->key));
     if (f == NULL) {
         return complain(c, KL_IO, paths->key, strerrordesc_np(errno));
     }

@@ -2,6 +2,7 @@
 #include "server/crypto/x509/validity.h"
 
 #include "common/limits.h"
+#include "common/os/os.h"
 #include "common/text.h"
 #include "server/crypto/x509/ca.h"
 
@@ -41,7 +42,7 @@ static struct kl_validity validity_of(const X509 *cert)
  * unload(), also after a failure. */
 static enum kl_status load(const char *path, STACK_OF(X509) * *certs, char *err, size_t err_len)
 {
-    BIO *f = kl_pem_from_file(path);
+    BIO *f = kl_pem_take(kl_os_open_bio(path));
     X509 *cert;
 
     if (f == NULL) {

@@ -640,6 +640,10 @@ TEST(config, as_people_save_it)
     CHECK(f != NULL && fwrite("\xff\xfe[\0c\0", 1, 6, f) == 6 && fclose(f) == 0);
     CHECK_STATUS(kl_config_load(path, &storage, err, sizeof err), KL_INVALID_ARGUMENT);
     CHECK(strstr(err, "UTF-16") != NULL);
+    CHECK_STATUS(
+        kl_config_parse("f", "# c\r[this]\r\ndata_dir = \"/d\"\r", &storage, err, sizeof err),
+        KL_INVALID_ARGUMENT);
+    CHECK_STR(err, "f:3: data_dir: the path must not be in quotes; remove them");
 }
 
 static void collect(void *arg, const char *what, bool live)
