@@ -85,7 +85,7 @@ def run_queue(jobs: list[Job], queue: Path, logs: Path) -> list[report.Result]:
 
 def packages(chosen: list[str]) -> str:
     """Returns the use in deploy/packages that these suites need, besides build and run."""
-    return "test-base" if set(chosen) <= {*suites.TIERS[Tier.DEFAULT], "fuzz", "manual"} else "test"
+    return "test-base" if set(chosen) <= {*suites.TIERS[Tier.DEFAULT], "fuzz"} else "test"
 
 
 def use_container_if_needed(use: str) -> None:
