@@ -197,4 +197,7 @@ add_test(NAME pages COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/pages)
 add_test(NAME pages_canary COMMAND bash -c "diff -u expect <(../pages . 2>&1 | grep -v '^no network')"
          WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}/pages_canary)
 set_tests_properties(pages_canary PROPERTIES TIMEOUT 60 LABELS manual)
+add_test(NAME pages_canary_machines COMMAND ./check
+         WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}/pages_canary_machines)
+set_tests_properties(pages_canary_machines PROPERTIES TIMEOUT 120 LABELS manual SKIP_RETURN_CODE 77)
 set_tests_properties(pages PROPERTIES TIMEOUT 900 LABELS manual SKIP_RETURN_CODE 77)
