@@ -7,10 +7,4 @@ copy_built_packages() { [ -z "$KLUIS_PAGES_ROOT" ] || { mkdir build && cp -R /sr
 scraped() { [ "$(on monitor promtool query instant http://localhost:9090 'up == 1' | wc -l)" = 5 ]; }
 prometheus_has_scraped() { ! on monitor systemctl --quiet is-active prometheus || eventually scraped; }
 
-archive_is_restorable() { eventually on backup kluis archive list --from /var/lib/kluis-archive 2>/dev/null; }
-
 checks_pass() { eventually kluis cluster check --output none 2>/dev/null || kluis cluster check >&2; }
-
-application_reads_again() {
-    [ "$(on app sh -ac '. /etc/kluis/shop.env; kluis secret show --vault-name team --name db --query value')" = s3cret ]
-}
