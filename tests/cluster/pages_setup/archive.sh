@@ -3,6 +3,7 @@
 
 archive_and_fetch() {
     local archiver
+    install -D -m 0600 ~/prod/seal ~/safe/seal
     mkdir ~/archive
     kluis archive run --to ~/archive --keep 30d &
     archiver=$!

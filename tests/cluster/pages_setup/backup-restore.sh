@@ -2,31 +2,27 @@
 # shellcheck shell=bash
 
 make_backups() {
-    local archiver
-    kluis vault create --name billing
+    local since
+    kluis vault create --name billing --enable-rbac-authorization
+    kluis role assignment create --assignee administrator --role "Key Vault Administrator" \
+        --scope "$(kluis vault show --name billing --query id)"
+    since=$(date -u +%FT%T.%3NZ)
     kluis secret set --vault-name billing --name db --value s3cret
     kluis cluster backup --file prod.cluster
     kluis vault backup --name team --file team.vault
-    install -D -m 0600 ~/prod/seal ~/safe/seal
-    mkdir kluis-archive
-    kluis archive run --to kluis-archive &
-    archiver=$!
-    eventually kluis archive list --from kluis-archive
-    kill $archiver
-    wait $archiver
-    on backup install -d -m 0700 /var/lib/private
-    scp -rp kluis-archive root@backup:/var/lib/private
+    eventually archive_reaches "$since" 2>/dev/null
     # The page describes this variant in words.
     kluisd --make-cluster ~/elsewhere --restore-from prod.cluster --seal ~/prod/seal --cluster prod \
-        --node n1,west,192.0.2.21 --node n2,west,192.0.2.22 --node n3,west,192.0.2.23
+        --node n1,west,192.0.2.21 --node n2,west,192.0.2.22 --node n3,east,192.0.2.23
 }
 
 # The rest of the page uses the restored cluster, as its Owner.
 log_in_again() {
-    cp ~/prod.lost/admin.login ~/prod
-    rm -r ~/archive ~/prod/n1/backup.cluster
-    unset KLUIS_TOKEN_FILE
-    log_in
+    local host
+    for host in backup app; do scp ~/prod/ca/ca.crt root@$host:/etc/kluis; done
+    cp ~/safe/admin.login ~/prod
+    rm -r ~/archive ~/prod/n1/backup.cluster ~/prod.lost
+    ready_for_disaster
 }
 
 copy_cluster_backup() {
@@ -48,9 +44,13 @@ lose_vault() {
 temporary_node_serves() { (. ~/past/env && eventually kluis health); }
 
 lose_object() {
-    kluis vault set-policy --name team-restored --spn "$(head -n 1 ~/prod/admin.login)" --secret-permissions all purge
-    kluis secret delete --vault-name team-restored --name db
-    kluis secret purge --vault-name team-restored --name db
+    kluis secret delete --vault-name billing --name db
+    kluis secret purge --vault-name billing --name db
+}
+
+unset_backup_dir() {
+    local n
+    for n in n1 n2 n3 n4; do on $n sh -c 'sed -i /^backup_dir/d /etc/kluis/kluisd.conf && systemctl reload kluisd'; done
 }
 
 # The page now makes these files itself.

@@ -11,9 +11,9 @@ sign_as_company() {
 # Reads the secret from each node with a client that trusts only one CA.
 check_https() { # CA-FILE
     local n
-    for n in n1 n2 n3; do
+    for n in n1 n2 n3 n4; do
         [ "$(curl --silent --show-error --retry 10 --retry-all-errors --cacert "$1" --connect-to "::$n.example.net:" \
-            --header "Authorization: Bearer $(<operator.token)" \
+            --header "Authorization: Bearer $(access_token "$1")" \
             "https://team.vault.kluis.example.net:7443/secrets/db?api-version=7.4" | jq -r .value)" = s3cret ]
     done
 }

@@ -1,13 +1,8 @@
 # Causes the disasters of deploy/docs/recovery.md.
 # shellcheck shell=bash
 
-# Builds two regions and a witness, of which n4 and n5 survive. The witness stops first, so n4 has the most data.
-five_nodes_lose_three() {
-    lose n1 n2 n3
-    kluis logout
-    rm -r ~/prod
-    cluster --node n1,west,n1.example.net --node n2,west,n2.example.net --node n3,east,n3.example.net \
-        --node n4,east,n4.example.net --witness n5,hill,n5.example.net
+# Only n4 and n5 survive. The witness stops first, so n4 has the most data.
+lose_three() {
     on n5 systemctl stop kluisd
     eventually prints_secret --endpoint n4.example.net:7400 --consistency stale
     sleep 1
