@@ -1,7 +1,7 @@
 """test_reference.py KLUIS: checks that the command reference and kluis(1) lose no option of `--help`.
 
-Both pages print shared descriptions once. This test looks each option up by the rule that the pages give to their readers,
-and compares its spellings, its description and whether it is required with the help of the command.
+Both pages print shared descriptions once. This test looks each option up by the rule that the pages give to their
+readers, and compares its spellings, its description and whether it is required with the help of the command.
 """
 import re
 import subprocess
@@ -93,7 +93,8 @@ def problems(sections: dict[str, Section], helps: dict[str, str]):
     for command, text in helps.items():
         entry = sections.get(command, Section())
         group = command.split()[0] if " " in command else "other commands"
-        anchors = {command: None, group: f"kluis-{group}" if " " in command else "other-commands", SHARED: "shared-options"}
+        anchors = {command: None, group: f"kluis-{group}" if " " in command else "other-commands",
+                   SHARED: "shared-options"}
         expected, found = options_in_help(text, "Options"), {}
         for option in entry.required + entry.optional:
             place = next((place for place in anchors if option in sections[place].described), command)
@@ -111,7 +112,7 @@ def problems(sections: dict[str, Section], helps: dict[str, str]):
 
 def main() -> int:
     helps = dict(commands(sys.argv[1]))
-    assert "certificate issuer admin add" in helps and "exec" in helps, "the help's lists of commands were not understood"
+    assert "certificate issuer admin add" in helps and "exec" in helps, "the lists of commands were not understood"
     # Each canary loses an option, a shared description, a requirement or an exception.
     pages = [("client/docs/command-reference.md", read_markdown,
               [("`--retention-days`,", ""), ("- `--max-age ", "- `--age "), ("\nRequired:", "\nOptional:")]),
