@@ -16,6 +16,7 @@
 struct activity {
     struct kl_cli *cli;
     struct kl_cli_progress *progress;
+    const char *created; /* The vault that this restore has created, or NULL. */
 };
 
 /* Updates the progress line on the terminal. Returns true, so that the transfer continues. */
@@ -31,8 +32,9 @@ static bool show(void *arg, uint64_t objects, uint64_t versions, uint64_t bytes)
 
 static void made(void *arg, const char *vault)
 {
-    const struct activity *w = arg;
+    struct activity *w = arg;
 
+    w->created = kl_cli_strdup(w->cli, vault);
     kl_cli_policy_of_creator(w->cli, vault);
 }
 
@@ -129,7 +131,7 @@ int kl_cli_vault_backup(struct kl_cli *cli)
     if (code != KL_CLI_OK) {
         return code;
     }
-    activity = (struct activity){cli, kl_cli_progress_start(cli, "backing up")};
+    activity = (struct activity){.cli = cli, .progress = kl_cli_progress_start(cli, "backing up")};
     options.arg = &activity;
     st = kl_cli_job_backup(cli, cli->args.text[KL_OPT_NAME], path, &options, &backup);
     kl_cli_progress_end(activity.progress);
@@ -145,7 +147,7 @@ int kl_cli_vault_backup(struct kl_cli *cli)
 
 int kl_cli_vault_restore(struct kl_cli *cli)
 {
-    struct activity activity = {cli, NULL};
+    struct activity activity = {.cli = cli};
     const struct kluis_backup_options options = {.progress = show, .made = made, .arg = &activity};
     struct kluis_vault *vault = NULL;
     enum kluis_status st;
@@ -161,6 +163,12 @@ int kl_cli_vault_restore(struct kl_cli *cli)
     st = kl_cli_job_restore(cli, cli->args.text[KL_OPT_FILE], cli->args.text[KL_OPT_NAME], &options,
                             &vault);
     kl_cli_progress_end(activity.progress);
+    if (st == KLUIS_FORBIDDEN && activity.created != NULL) {
+        kl_cli_warn(cli,
+                    "kluis: the vault %s was created and is still empty; once you have access to "
+                    "it, run the same command again\n",
+                    activity.created);
+    }
     if (st != KLUIS_OK) {
         return kl_cli_backup_failed(cli, st);
     }

@@ -55,14 +55,15 @@ is 0 kluis vault list-deleted --query 'length(@)' -o tsv
 kluis principal create --name ops -o json >ops 2>/dev/null
 field() { sed -n "s/^  \"$1\": \"\(.*\)\",*\$/\1/p" ops; }
 assign() { kluis role assignment create --assignee "$(field appId)" --role "$1" --scope / -o none; }
-rehearse_as_ops() {
-    env -u KLUIS_TOKEN_FILE KLUIS_CLIENT_ID="$(field appId)" KLUIS_CLIENT_SECRET="$(field password)" \
-        kluis backup rehearse pay.vault -o none
-}
+as_ops() { env -u KLUIS_TOKEN_FILE KLUIS_CLIENT_ID="$(field appId)" KLUIS_CLIENT_SECRET="$(field password)" kluis "$@"; }
+rehearse_as_ops() { as_ops backup rehearse pay.vault -o none; }
 assign Contributor
+refused 5 'the vault unfilled was created and is still empty' as_ops vault restore --file pay.vault -n unfilled
 refused 5 'at the resource group or above' rehearse_as_ops
 kluis vault purge -n "$(kluis vault list-deleted --query '[0].name' -o tsv)" -o none
 assign 'Key Vault Administrator'
+as_ops vault restore --file pay.vault -n unfilled -o none
+is 2 count unfilled
 rehearse_as_ops 2>said || fail "rehearsal: $(cat said)"
 copy=$(kluis vault list-deleted --query '[0].name' -o tsv)
 kluis vault recover -n "$copy" -o none
