@@ -218,7 +218,7 @@ class Journeys:
         assert [row[1] for row in b.rows()] == ["Pending"] and "Expires" not in b.text()
         b.look("certificate-pending")
         kluis(f"certificate pending show {certificate} --file {b.width}.csr")
-        run("openssl", *f"x509 -req -in {b.width}.csr -CA office.crt -CAkey pkcs8.pem -out signed.crt".split())
+        run("openssl", *f"x509 -req -in {b.width}.csr -CA office.crt -CAkey pkcs8.pem -days 365 -out signed.crt".split())
         kluis(f"certificate pending merge {certificate} --file signed.crt")
         b.click("Refresh")
         b.sees("Issuer\nCN=Office, O=<i>Büro, C=NL")
