@@ -39,11 +39,28 @@ function modulusBits(n) {
   return (bytes.length - 1) * 8 + bytes[0].toString(2).length;
 }
 
+export const operationsText = (operations) =>
+  operations.map((each) => OPERATIONS[each] ?? capitalized(each)).join(', ') || 'None';
+
 // Returns the size of an AES key, which only the management host reports.
+async function aesBits(vault, name, version) {
+  const { id } = await findVault(vault);
+  return (await management.get(`${id}/keys/${name}/versions/${version}`)).properties.keySize;
+}
+
+// Returns the type, size or curve, and operations of a key's current version, named as in a request
+// to create it. The size of an AES key is undefined if it cannot be read.
+export async function keySettings(vault, name) {
+  const { kid, kty, crv, n, key_ops } = (await vaultHost(vault).get(`/keys/${name}`)).key;
+  const key_size = kty.startsWith('oct')
+    ? await aesBits(vault, name, lastPart(kid)).catch(() => undefined)
+    : n && modulusBits(n);
+  return { kty, crv, key_size, key_ops };
+}
+
 async function aesSize(vault, name, version) {
   try {
-    const { id } = await findVault(vault);
-    return `${(await management.get(`${id}/keys/${name}/versions/${version}`)).properties.keySize} bits`;
+    return `${await aesBits(vault, name, version)} bits`;
   } catch (error) {
     // The error of findVault() has no status if the user's list of vaults lacks the vault.
     return quiet([undefined, 403].includes(error.status)
@@ -53,9 +70,6 @@ async function aesSize(vault, name, version) {
 }
 
 async function keyFacts(vault, name, current) {
-  if (!current.attributes.enabled) {
-    return { 'Key type': quiet('Not shown while the current version is disabled') };
-  }
   const version = lastPart(current.kid);
   const { kty, crv, n, key_ops: operations } = (await vaultHost(vault).get(`/keys/${name}/${version}`)).key;
   const isAes = kty.startsWith('oct');
@@ -63,7 +77,7 @@ async function keyFacts(vault, name, current) {
     'Key type': isAes ? `${kty} (AES)` : kty,
     Curve: crv,
     Size: isAes ? await aesSize(vault, name, version) : n && `${modulusBits(n)} bits`,
-    Operations: operations.map((each) => OPERATIONS[each] ?? capitalized(each)).join(', ') || 'None',
+    Operations: operationsText(operations),
   };
 }
 

@@ -44,8 +44,8 @@ export const searchable = (vault, path) => ({
 
 // ---- creating objects and versions
 
-// Returns the policy of a certificate, or undefined if there is none or the user may not read it.
-const policyOf = (vault, name) => vaultHost(vault).get(`/certificates/${name}/policy`).catch((error) => {
+// Returns the settings that a new version starts from, or undefined if there are none or the user may not read them.
+const settingsOf = (way, vault, name) => way.settings?.(vault, name).catch((error) => {
   if (error.status !== 403 && error.status !== 404) throw error;
 });
 
@@ -56,20 +56,23 @@ function makeButtons(vault, kind, current) {
   return Object.entries(kind.ways).map(([verb, way], i) => {
     const title = `${verb} ${current ? 'version' : kind.one}`;
     const hint = `${OBJECT_NAME.hint} If the name already exists, a new version is added.`;
-    async function work(data, finish) {
+    async function add(settings, data, finish) {
       const name = current ? nameOf(current) : data.get('name');
-      if (way.usesPolicy && !current && (await policyOf(vault, name))?.key_props.reuse_key) {
-        throw new Error(`Name: “${name}” exists and reuses its key, which this form would replace. Open it and choose “${verb} version”.`);
+      const existing = !current && await settingsOf(way, vault, name);
+      const loss = existing && way.loses(existing);
+      if (loss) {
+        throw new Error(`Name: “${name}” exists and ${loss}, which this form would change. Open it and choose “${verb} version”.`);
       }
-      const [method, end, body] = await way.request(data);
+      const [method, end, body] = await way.request(data, settings);
       await vaultHost(vault).call(method, `/${kind.path}/${name}${end}`, { ...body, tags: tagsOf(data) });
       finish(`Saved ${name}.`, pageOf(vault, kind, name));
     }
     async function open() {
       const stillHere = watchPage();
-      const policy = way.usesPolicy && current ? await policyOf(vault, nameOf(current)) : undefined;
+      const settings = current && await settingsOf(way, vault, nameOf(current));
+      const work = (data, finish) => add(settings, data, finish);
       const name = !current && input('Name', 'name', { ...OBJECT_NAME, hint, required: true });
-      if (stillHere()) ask({ title, fields: [name, way.fields(current, policy), tagFields(tags)], submit: verb, work });
+      if (stillHere()) ask({ title, fields: [name, way.fields(current, settings), tagFields(tags)], submit: verb, work });
     }
     return button(title, open, { tone: i === 0 && 'primary' });
   });

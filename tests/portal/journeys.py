@@ -184,7 +184,7 @@ class Journeys:
                "Automatic, 1 year, 6 months and 1 minute after creation")
         b.look("key")
         b.click("Disable…")
-        b.sees("Key type\nNot shown while the current version is disabled", "Paused")
+        b.sees("Paused", "Key type\nRSA")
         b.click("Enable…")
         kluis(f"key create --vault-name {self.vault} --name aes --kty oct --size 192 --ops wrapKey")
         b.click("Keys", "aes")
@@ -327,6 +327,11 @@ class Journeys:
             b.click(page, name)
             b.sees(*texts)
             assert not b.holds('role="alert"')
+        kluis(f"{policy} --key-permissions list create")
+        b.click("Generate version")
+        b.sees("does not inherit them")
+        assert b.evaluate("document.querySelector('dialog select').value") == ""
+        b.click("Cancel")
         kluis("principal update --enabled false --id", self.robot["appId"])
         b.click("Access")
         b.sees("Your session has ended")
@@ -564,6 +569,37 @@ class Journeys:
         b.click("Generate")
         b.sees("3 of 3")
         assert public_key() != first
+
+    def a_new_version_of_a_key_is_no_weaker(self, b):
+        def create(name, options):
+            kluis(f"key create --vault-name {self.vault} --name {name} {options}")
+            b.click("Keys", name)
+
+        def properties(name):
+            shown = self._show("key", name)
+            assert not shown["attributes"].get("exportable")
+            return [shown["key"][member] for member in ("kty", "crv", "keyOps")]
+
+        b.click("Vaults", self.vault)
+        create("held", "--kty EC --curve P-384 --ops sign")
+        submit(b, "Generate version", {}, "Generate", "2 of 2")
+        assert properties("held") == ["EC", "P-384", ["sign"]]
+        submit(b, "Import version", {"File": "sec1.pem"}, "Import", "3 of 3")
+        assert properties("held") == ["EC", "P-384", ["sign"]]
+        # These nodes have no HSM, so their refusal shows that the form asks for one.
+        b.evaluate("""probe.reword = ['"EC"', '"EC-HSM"']""")
+        submit(b, "Import version", {"File": "sec1.pem"}, "Import", "configured for HSM keys")
+        b.click("Cancel", "Keys")
+        submit(b, "Generate key", {"Name": "held"}, "Generate", "exists and is protected")
+        b.click("Cancel", "held")
+        submit(b, "Generate version", {}, "Generate", "configured for HSM keys")
+        b.evaluate("probe.reword = null")
+        b.look("generate-key-version")
+        b.click("Protect the key…", "Allow only…", "Generate")
+        b.sees("4 of 4")
+        assert properties("held") == ["EC", "P-384", ["sign", "verify"]]
+        create("held-aes", "--kty oct --size 192 --ops wrapKey")
+        submit(b, "Generate version", {}, "Generate", "2 of 2", "oct (AES)\nSize\n192 bits\nOperations\nWrap key\n")
 
     def late_answers_open_no_dialog(self, b):
         for *way, last in ("Vaults", "archive", "old-000", "Show value…"), ("Vaults", "Create vault"):

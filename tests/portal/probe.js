@@ -31,11 +31,13 @@
   // While `held` is an array, responses are queued in it until the test releases them.
   // `rename` holds a text and its replacement in URLs. The node then meets an unknown parameter or
   // route, as a node of an older release does. `omit` lists members that such a node does not send.
+  // `reword` holds a text and its replacement in responses.
   const fetchNow = fetch;
   window.fetch = async (url, options) => {
     const target = probe.rename ? String(url).replace(...probe.rename) : url;
     const response = await fetchNow(target, options);
     if (probe.held) await new Promise((resolve) => probe.held.push(resolve));
+    if (probe.reword) return new Response((await response.text()).replace(...probe.reword), response);
     if (!probe.omit) return response;
     const body = JSON.stringify(await response.json(), (name, value) => (probe.omit.includes(name) ? undefined : value));
     return new Response(body, response);
@@ -45,6 +47,7 @@
     held: null,
     rename: null,
     omit: null,
+    reword: null,
 
     // Waiting inside the page is cheaper than polling from Python.
     async pause() {
