@@ -86,6 +86,10 @@ static BIO *pem_of(struct kl_buf *text)
     for (size_t i = 0; i < text->len;) {
         const size_t mark = mark_len(text->ptr + i, text->len - i);
 
+        /* Like OpenSSL, ignore what trails a line. CR CR LF must not become an empty line. */
+        while (text->ptr[i] == '\n' && n != 0 && strchr("\r \t", text->ptr[n - 1]) != NULL) {
+            n--;
+        }
         if (mark == 0 && text->ptr[i] != 0) {
             text->ptr[n++] = text->ptr[i];
         }
