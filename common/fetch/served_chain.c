@@ -6,6 +6,7 @@
 #include <netdb.h>
 #include <openssl/err.h>
 #include <openssl/ssl.h>
+#include <openssl/x509v3.h>
 #include <stdio.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -87,6 +88,11 @@ void kl_served_chain_issuer(const struct kl_served_chain *chain, char *out, int 
     const X509 *last = sk_X509_value(chain->certificates, sk_X509_num(chain->certificates) - 1);
 
     (void)X509_NAME_oneline(X509_get_issuer_name(last), out, out_len);
+}
+
+bool kl_served_chain_is_for(const struct kl_served_chain *chain, const char *name)
+{
+    return X509_check_host(sk_X509_value(chain->certificates, 0), name, 0, 0, NULL) == 1;
 }
 
 /* Returns the CAs of a file as other programs read it, or NULL. */

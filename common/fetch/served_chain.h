@@ -16,6 +16,8 @@ void kl_served_chain_free(struct kl_served_chain *chain);
 
 /* Writes the name of the CA that issued the last certificate, with control characters escaped. */
 void kl_served_chain_issuer(const struct kl_served_chain *chain, char *out, int out_len);
+/* Returns true if the server's own certificate covers the host name. */
+bool kl_served_chain_is_for(const struct kl_served_chain *chain, const char *name);
 /* Returns true if the chain ends at a CA in the file. Dates and host names are not checked. */
 bool kl_served_chain_ends_in(const struct kl_served_chain *chain, const char *ca_file);
 

@@ -189,24 +189,28 @@ static const char *verifying_file(struct kl_cli *cli, const char *cluster_ca,
 }
 
 /* Fetches the certificate for the login host from an IP address. Returns false if no TLS server
- * answers there. */
+ * answers there, or if a server other than the node has no certificate for that host. */
 static bool ask_address(const struct places *p, const char *address, unsigned port,
                         struct https_ca *out)
 {
     struct kl_cli *cli = p->cli;
     void (*const before)(int) = signal(SIGPIPE, SIG_IGN);
-    struct kl_served_chain *chain =
-        kl_served_chain_new(address, port, kl_cli_format(cli, "login.%s", p->domain));
+    char *name = kl_cli_format(cli, "login.%s", p->domain);
+    struct kl_served_chain *chain = kl_served_chain_new(address, port, name);
     char *issuer = kl_cli_alloc(cli, ISSUER_LEN);
+    bool ours;
 
     (void)signal(SIGPIPE, before);
     if (chain == NULL) {
         return false;
     }
-    kl_served_chain_issuer(chain, issuer, ISSUER_LEN);
-    *out = (struct https_ca){verifying_file(cli, p->ca, chain), issuer};
+    ours = port == p->node.port || kl_served_chain_is_for(chain, name);
+    if (ours) {
+        kl_served_chain_issuer(chain, issuer, ISSUER_LEN);
+        *out = (struct https_ca){verifying_file(cli, p->ca, chain), issuer};
+    }
     kl_served_chain_free(chain);
-    return true;
+    return ours;
 }
 
 /* Asks the first endpoints for the HTTPS certificate, at the clients' port and at the node's. */

@@ -194,6 +194,13 @@ new_key=(-newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc)
 openssl req -x509 "${new_key[@]}" -keyout root.key -out root.crt -subj '/CN=Company root' 2>/dev/null
 openssl req -x509 "${new_key[@]}" -keyout node/https.key -out node/https.crt -subj /CN=company -CA root.crt -CAkey root.key \
     -addext 'subjectAltName = DNS:login.kluis.localhost' 2>/dev/null
+# A web server on the clients' port, whose certificate is for another name, does not decide.
+openssl s_server -www -accept 127.0.0.1:0 -naccept 1 -cert root.crt -key root.key >web 2>&1 &
+for _ in $(seq 100); do
+    ! grep -q ACCEPT web || break
+    sleep 0.1
+done
+SSL_CERT_FILE=root.crt is "$KLUIS_CA_FILE" ca_of --https-port "$(sed -n 's/^ACCEPT .*://p' web)"
 "$kluisd" --reload "$pid"
 is none ca_of
 grep -qF 'comes from the CA /CN=Company root' said || fail "no warning about the CA: $(cat said)"
