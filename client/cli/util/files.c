@@ -255,12 +255,22 @@ int kl_cli_write_encoded(struct kl_cli *cli, const char *path, const char *label
     return kl_cli_write(cli, path, pem, at, force);
 }
 
+/* Converts a password file to UTF-8. Unlike kl_cli_text_of(), this keeps a final Ctrl-Z and accepts
+ * a NUL, so that a file gives the same password as in earlier releases. */
+static bool password_text(struct kl_cli *cli, struct kl_bytes file, struct kl_bytes *out)
+{
+    const bool unmarked_utf16 = file.len >= 2 && (file.ptr[0] == 0) != (file.ptr[1] == 0);
+
+    return unmarked_utf16 ? kl_cli_from_utf16(cli, file, file.ptr[0] == 0, out)
+                          : kl_cli_plain_text(cli, file, out);
+}
+
 int kl_cli_password(struct kl_cli *cli, const char **out)
 {
     enum { PASSWORD_MAX = 1024 };
     const char *path = cli->args.text[KL_OPT_PASSWORD_FILE];
     const struct kl_cli_use *as_text = kl_cli_use_of(cli->command, KL_OPT_PASSWORD);
-    const char *text;
+    struct kl_bytes text;
     uint8_t *bytes = NULL;
     size_t n = 0;
     int code;
@@ -285,13 +295,14 @@ int kl_cli_password(struct kl_cli *cli, const char **out)
     if (code != KL_CLI_OK) {
         return code;
     }
-    n -= n > 2 && bytes[n - 1] == 0 && memchr(bytes, 0, n - 1) == NULL; /* a string's terminator */
-    text = kl_cli_text_of(cli, kl_bytes_of(bytes, n));
-    if (text == NULL) {
+    if (!password_text(cli, kl_bytes_of(bytes, n), &text)) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
                                "the password file %s is not valid text; save it as UTF-8", path);
     }
-    *out = kl_cli_copy_text(cli, text, strcspn(text, "\n"));
+    for (n = 0; n < text.len && text.ptr[n] != '\r' && text.ptr[n] != '\n';) {
+        n++;
+    }
+    *out = kl_cli_copy_text(cli, (const char *)text.ptr, n);
     if ((*out)[0] == '\0' && (as_text == NULL || as_text->if_empty != KL_EMPTY_ALLOWED)) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
                                "the first line of %s is empty; it must hold the password",

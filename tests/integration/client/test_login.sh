@@ -178,6 +178,8 @@ for saved in marked cr wide unmarked; do (
     sed -E "s,= .*/(ca.crt|node.crt|node.key)\$,= $dir/saved.\1," node/kluisd.conf | cr >node/saved.conf
     "$kluisd" --check --config node/saved.conf >out 2>&1 || fail "$saved: $(cat out)"
 ); done
+printf 'correct horse battery\0\0\0' >padded
+XDG_CONFIG_HOME=$dir/saved kluis login -u ann@example.org --password-file padded -o none
 echo "ca_file = \"$KLUIS_CA_FILE" >profile
 fails 2 'profile:1: the value of ca_file has stray quotes' kluis whoami --profile profile
 { echo '# mine'; echo 'output = json' | wide; } >profile
