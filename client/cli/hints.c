@@ -179,13 +179,14 @@ static const char *token_hint(const struct kl_cli *cli, enum kluis_status status
     if (!found->token_file_is_fallback || kl_cli_has_logged_in(cli)) {
         return NULL;
     }
+    if (found->login_expired) {
+        return "your login has expired; log in again: kluis login";
+    }
     return status == KLUIS_FORBIDDEN
                ? "the static token of the env file was used, because you are not logged in at "
-                 "these "
-                 "endpoints; run kluis login as a principal that has the permission"
+                 "these endpoints; run kluis login as a principal that has the permission"
                : "the node does not accept the static token of the env file, and you are not "
-                 "logged "
-                 "in at these endpoints; run kluis login";
+                 "logged in at these endpoints; run kluis login";
 }
 
 /* Returns true if a service from KLUIS_CLIENT_ID is used although a login is saved. */

@@ -216,6 +216,9 @@ struct kluis_settings {
     const char *unused_login;
     const char *profile_token_file; /* token_file in the profile, even if it is not used */
     bool token_file_is_fallback;    /* KLUIS_TOKEN_FILE is set, and yields to a login. */
+    /* That token file is used although a login is saved, because the login has expired or is for
+     * other endpoints. `warning` then says so, and a program should show it. */
+    bool login_expired, login_elsewhere;
 };
 /* Returns the value of an environment variable, or NULL if it is not set. The string must stay
  * valid until kluis_settings_load() returns. A program can return its own options here to give them

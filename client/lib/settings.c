@@ -555,6 +555,22 @@ static void advise(const struct source *from, const char *before, const char *af
     }
 }
 
+/* Warns that the token file replaces the saved login, after any warning about that file. */
+static void warn_of_fallback(const char *path, const struct login *login, struct found *f)
+{
+    const size_t n = strlen(f->warning);
+
+    f->settings.login_expired = login->here;
+    f->settings.login_elsewhere = !login->here;
+    (void)snprintf(f->warning + n, sizeof f->warning - n,
+                   "%s%s, so the static token in %s is used; run kluis login to log in again, or "
+                   "kluis logout to keep using the token",
+                   n == 0 ? "" : "; also, ",
+                   login->here ? "your login has expired" : "you logged in at other endpoints",
+                   path);
+    f->settings.warning = f->warning;
+}
+
 /* Loads the token file of a cluster's env file, or the credentials that it yields to. A login that
  * has expired does not stop the scripts that rely on the token file. */
 static enum kl_status find_fallback(const struct source *from, const char *path,
@@ -575,12 +591,8 @@ static enum kl_status find_fallback(const struct source *from, const char *path,
     st = read_token(from, "token file", path, f, &f->settings.token);
     if (st != KL_OK) {
         advise(from, "to work without this file, log in with ", "kluis login");
-    } else if (login->here) {
-        (void)snprintf(f->warning, sizeof f->warning,
-                       "your login has expired, so the static token in %s is used; run kluis login "
-                       "to log in again, or kluis logout to keep using the token",
-                       path);
-        f->settings.warning = f->warning;
+    } else if (login->saved.token != NULL) {
+        warn_of_fallback(path, login, f);
     }
     return st;
 }

@@ -73,7 +73,7 @@ grep -q 'KLUIS_TOKEN_FILE takes precedence over this login' err || fail "no warn
     KLUIS_PROFILE=profile is plain kluis whoami --query name
     KLUIS_PROFILE=profile KLUIS_TOKEN_FILE='' fails 5 'run kluis configure --defaults token_file=' kluis whoami
     expire
-    fails 5 'does not accept the static token of the env file' kluis whoami
+    fails 5 'hint: your login has expired; log in again' kluis whoami
     rm "$token"
     KLUIS_TOKEN_FILE=$token log_in plain
     grep -q 'to use the login, run unset KLUIS_TOKEN_FILE' err || fail "no warning: $(cat err)"
@@ -84,8 +84,11 @@ grep -q 'KLUIS_TOKEN_FILE takes precedence over this login' err || fail "no warn
     log_in plain
     mv kept "$token"
     expire
-    is token kluis whoami --query kind 2>err
+    is token kluis whoami --query kind --only-show-errors 2>err
     grep -q 'your login has expired, so the static token' err || fail "no warning: $(cat err)"
+    log_in plain
+    is token kluis whoami --query kind --endpoint "localhost:$port" 2>err
+    grep -q 'you logged in at other endpoints, so the static token' err || fail "no warning: $(cat err)"
 )
 
 # ---- the creator of a vault may use it
