@@ -19,9 +19,9 @@ static inline size_t kl_text_room(size_t n)
 }
 
 /* Copies a file to `out` as a string without a byte order mark and with LF line ends, and converts
- * UTF-16 to UTF-8. Returns false if the file has invalid UTF-16, or a NUL before the end of its text;
- * `out` then holds the text before the fault. Other bytes are not checked. `out` must not overlap
- * the file, and the caller wipes all of its room if the text is secret. */
+ * UTF-16 to UTF-8. Returns false if the file has invalid UTF-16, or a NUL before the end of its
+ * text; `out` then holds the text before the fault. Other bytes are not checked. `out` must not
+ * overlap the file, and the caller wipes all of its room if the text is secret. */
 bool kl_text_decode(struct kl_bytes file, char *out);
 
 /* Shortens a string by the pair of single or double quotes around it, if there is one. Returns its
@@ -29,8 +29,8 @@ bool kl_text_decode(struct kl_bytes file, char *out);
 char *kl_text_unquote(char *text);
 
 /* Returns a memory BIO with the lines of a PEM text, or NULL if memory runs out. Each part of the
- * text may have a byte order mark, be in UTF-16, and have any line ends, because such files are often
- * joined together. BIO_free() wipes the copy. */
+ * text may have a byte order mark, be in UTF-16, and have any line ends, because such files are
+ * often joined together. BIO_free() wipes the copy. */
 BIO *kl_pem_from_text(struct kl_bytes text);
 /* Does the same for the result of kl_os_open_bio(), which it frees. The file may have up to 64 MiB.
  * Returns NULL with errno set, also if `file` is NULL. */

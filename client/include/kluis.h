@@ -184,8 +184,8 @@ KLUIS_API enum kluis_status kluis_open(const struct kluis_options *options,
  * these endpoints is used. A leading "~/" in a path means $HOME, and "-" as the token file or
  * profile means standard input.
  *
- * A cluster's env file sets KLUIS_TOKEN_FALLBACK to the value of KLUIS_TOKEN_FILE. While the two are
- * equal, that token file is used only if no unexpired session is saved for these endpoints.
+ * A cluster's env file sets KLUIS_TOKEN_FALLBACK to the value of KLUIS_TOKEN_FILE. While the two
+ * are equal, that token file is used only if no unexpired session is saved for these endpoints.
  *
  * The client follows later changes of the CA, token, session, secret and certificate files. The
  * profile, standard input and pipes are read once.

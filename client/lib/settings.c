@@ -3,14 +3,14 @@
  * profile, then in the session that `kluis login` saved.
  *
  * A profile consists of KEY = VALUE lines, and a line that starts with # is a comment. Blanks
- * around keys and values, and quotes around a value, are ignored. The keys are endpoint (as in KLUIS_ENDPOINT), ca_file,
- * token_file, output and vault. A session file has the same syntax with the keys endpoint, name,
- * expires and token. Its token is sent only to its own endpoints.
+ * around keys and values, and quotes around a value, are ignored. The keys are endpoint (as in
+ * KLUIS_ENDPOINT), ca_file, token_file, output and vault. A session file has the same syntax with
+ * the keys endpoint, name, expires and token. Its token is sent only to its own endpoints.
  *
- * The env file of a cluster sets KLUIS_TOKEN_FILE, which scripts and earlier releases read, and sets
- * KLUIS_TOKEN_FALLBACK to the same text. While both are equal, the token file yields to a login. The
- * env file writes the path as DIR/./NAME, so that a script that sets KLUIS_TOKEN_FILE to the same
- * file still overrides the login.
+ * The env file of a cluster sets KLUIS_TOKEN_FILE, which scripts and earlier releases read, and
+ * sets KLUIS_TOKEN_FALLBACK to the same text. While both are equal, the token file yields to a
+ * login. The env file writes the path as DIR/./NAME, so that a script that sets KLUIS_TOKEN_FILE to
+ * the same file still overrides the login.
  *
  * Earlier releases reject unknown keys and may share the profile. The vault line may therefore
  * start with "#+ ", which they read as a comment.
@@ -126,8 +126,8 @@ static enum kl_status expand(const struct source *from, const char *path, char o
                : complain(from, KL_IO, "cannot read %.100s...: %s", path, strerror(ENAMETOOLONG));
 }
 
-/* Reads up to `room` bytes; the path "-" means standard input. Avoids stdio, whose buffer would keep
- * a copy of a secret. */
+/* Reads up to `room` bytes; the path "-" means standard input. Avoids stdio, whose buffer would
+ * keep a copy of a secret. */
 static enum kl_status read_bytes(const struct source *from, const char *what, const char *path,
                                  uint8_t *out, size_t room, size_t *len)
 {

@@ -176,8 +176,8 @@ int kl_cli_principal_create(struct kl_cli *cli)
 /* ---------------------------------------------------------------- a service's name */
 
 /* The cluster knows a service only by its id and client id, because several services may have the
- * same name. The name is therefore looked up only after the cluster has found nothing, so ids and the
- * names of users and groups take precedence. */
+ * same name. The name is therefore looked up only after the cluster has found nothing, so ids and
+ * the names of users and groups take precedence. */
 
 enum { IDS_SHOWN_MAX = 5 };
 

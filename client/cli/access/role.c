@@ -432,8 +432,8 @@ static json_t *assignment_json(const struct kluis_role_assignment *a)
     return out;
 }
 
-/* Works like kl_cli_find_service(), and replaces the value of --assignee. Returns true at most once,
- * because the new value is an id. */
+/* Works like kl_cli_find_service(), and replaces the value of --assignee. Returns true at most
+ * once, because the new value is an id. */
 static bool assignee_is_service(struct kl_cli *cli, enum kluis_status *st)
 {
     char *who = kl_cli_pb(cli->args.text[KL_OPT_ASSIGNEE]);

@@ -167,8 +167,8 @@ struct wish {
     uint64_t not_before_s, expires_s;
 };
 
-/* Reads tags and attributes. A request for an exportable or external key is refused, because ignoring it would
- * create a different key than the client asked for. */
+/* Reads tags and attributes. A request for an exportable or external key is refused, because
+ * ignoring it would create a different key than the client asked for. */
 static void read_wish(struct kl_exchange *x, struct wish *w)
 {
     const json_t *attributes = kl_data_object(x, x->json, "attributes");
