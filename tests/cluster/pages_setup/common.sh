@@ -41,7 +41,6 @@ install_cluster() { # OPTION... of kluisd --make-cluster
 cluster() { # OPTION... of kluisd --make-cluster
     install_cluster "$@"
     (umask 077 && kluis operator init --query "[appId, password]" >~/prod/admin.login)
-    unset KLUIS_TOKEN_FILE
     log_in
     kluis vault create --name team
     kluis secret set --vault-name team --name db --value s3cret
