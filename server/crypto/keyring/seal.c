@@ -116,7 +116,7 @@ static const char *key_of(struct kl_bytes file, uint8_t out[KL_KEY_LEN])
            : kl_text_is_utf16(file)
                ? "the file must hold one line of 64 hex digits and nothing else, but it is saved "
                  "as UTF-16; save it as plain text"
-               : "the file must hold one line of 64 hex digits and nothing else, not even blanks";
+               : "the file must hold one line of 64 hex digits and nothing else";
 }
 
 enum kl_status kl_seal_parse(struct kl_bytes text, struct kl_seal **out, const char **why)
