@@ -54,6 +54,8 @@ def play_examples(recorder):
              for line in EXAMPLE.findall("".join(blocks)) if not LEFT_OUT.search(line)]
     # An example's date may have passed. A background task would then add an expiry event at an unpredictable step.
     lines = [re.sub(r"--expires \d{4}-", "--expires 2096-", line) for line in lines]
+    # The answer to a time of day would depend on the time of the run.
+    lines = [re.sub(r"--to (\d\d:\d\d)\b", r"--to 2026-01-01T\1:00Z", line) for line in lines]
 
     def phase(line):
         if re.match("kluis (principal|group) (create|delete)", line):
