@@ -264,8 +264,13 @@ class Months(ShiftedCluster):
         self.await_purges_resume()
 
     def wrong_clocks_at_boot(self):
+        """After a short outage the clocks are trusted, so purges that are due by the wrong clocks may happen."""
         error_s = 2 * HOUR
         self.power_cut(MINUTE, error_s)
+        for deletion in self.contents.deleted.values():
+            if max(deletion.safe_until, deletion.grace_until) < time.time() + error_s + SLACK_S:
+                deletion.safe_until -= error_s
+                deletion.grace_until -= error_s
         self.write_and_delete()
         self.set_clock_error(0)
         self.check()
