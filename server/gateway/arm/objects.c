@@ -475,10 +475,7 @@ static void read_key(struct kl_exchange *x, const json_t *in, Kluis__V1__KeyCrea
         kl_data_wrong(x, exportable ? "exportable" : "release_policy",
                       "omitted, because private keys cannot be exported from kluis");
     }
-    if (!kl_json_is_empty(kl_data_get(x, attributes, "external_key externalKey"))) {
-        kl_data_wrong(x, "external_key",
-                      "omitted, because kluis cannot use a key in an external key manager");
-    }
+    kl_data_refuse_external_key(x, attributes);
 }
 
 /* Reads the body's rotationPolicy into *out and records any errors. Returns false if the body has

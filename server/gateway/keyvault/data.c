@@ -23,6 +23,14 @@ void kl_data_wrong(struct kl_exchange *x, const char *name, const char *wanted)
     }
 }
 
+void kl_data_refuse_external_key(struct kl_exchange *x, const json_t *attributes)
+{
+    if (!kl_json_is_empty(kl_data_get(x, attributes, "external_key externalKey"))) {
+        kl_data_wrong(x, "external_key",
+                      "omitted, because kluis cannot use a key in an external key manager");
+    }
+}
+
 bool kl_data_is_wrong(struct kl_exchange *x)
 {
     const struct kl_wrong *wrong = &x->wrong;

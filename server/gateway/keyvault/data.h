@@ -54,6 +54,8 @@ bool kl_data_given(const json_t *in, const char *name);
 /* Records a property as invalid, unless an error is already recorded. `wanted` completes the
  * sentence "it must be ...". */
 void kl_data_wrong(struct kl_exchange *x, const char *name, const char *wanted);
+/* Records an error if a key's attributes name a key in an external key manager. */
+void kl_data_refuse_external_key(struct kl_exchange *x, const json_t *attributes);
 /* Answers the request and returns true if an invalid property was recorded or memory ran out. */
 bool kl_data_is_wrong(struct kl_exchange *x);
 /* Returns true if `word` is in a space-separated list, such as "a b c". */

@@ -186,10 +186,7 @@ static void read_wish(struct kl_exchange *x, struct wish *w)
         kl_data_wrong(x, "release_policy",
                       "omitted, because private keys cannot be exported from kluis");
     }
-    if (!kl_json_is_empty(kl_data_get(x, attributes, "external_key externalKey"))) {
-        kl_data_wrong(x, "external_key",
-                      "omitted, because kluis cannot use a key in an external key manager");
-    }
+    kl_data_refuse_external_key(x, attributes);
 }
 
 static void create_key(struct kl_exchange *x)
