@@ -321,6 +321,9 @@ static enum kl_status read_operations(const json_t *jwk, uint32_t *out, struct k
         }
         *out |= operation & KL_KEY_OPERATIONS;
     }
+    if (*out == 0 && json_array_size(list) != 0) {
+        *out = UINT32_MAX; /* The mask 0 would allow every operation. */
+    }
     return KL_OK;
 }
 

@@ -41,6 +41,7 @@ KL_MUST_USE enum kl_status kl_pkey_new(const Kluis__Store__KeyPart *wanted,
 /* Parses a key file: a JWK (RFC 7517), or PEM or DER as openssl writes them, optionally encrypted.
  * Text may have a byte-order mark or any line ends, or be UTF-16. password is NULL if none was
  * given. *operations receives a JWK's key_ops, sign and verify for an RSA-PSS key, and otherwise 0.
+ * If key_ops has only import or export, it receives UINT32_MAX, which no type of key supports.
  * Fails with KL_INVALID_ARGUMENT or KL_TOO_LARGE and *flaw. */
 KL_MUST_USE enum kl_status kl_pkey_read(struct kl_bytes file, const char *password,
                                         struct kl_pkey **out, uint32_t *operations,

@@ -118,6 +118,12 @@ modulus=$(get .key.n | unb64 | od -An -v -tx1 | tr -d ' \n' | tr a-f A-F)
 gives null .error POST /keys/kimp/encrypt "{\"alg\":\"RSA-OAEP\",\"value\":\"$text\"}"
 get .value | unb64 | openssl pkeyutl -decrypt -inkey rsa.pem -pkeyopt rsa_padding_mode:oaep >opened
 [ "$(cat opened)" = 'what is encrypted' ] || fail "openssl opens something else"
+# A list whose operations are all dropped must not mean that every operation is allowed.
+for dropped in '["import"]' '["export"]' '["import", "export"]'; do
+    refuses '400 BadParameter' 'supports only' PUT /keys/kimp "$(jq -c "{key: (.key_ops = $dropped)}" <<<"$jwk")"
+done
+jq '.key_ops = ["export"]' <<<"$jwk" >dropped.jwk
+is sign kluis key import --vault-name team -n kops --pem-file dropped.jwk --ops sign --query key.keyOps -o tsv
 gives 'oct' .key.kty PUT /keys/aesimp "{\"key\":{\"kty\":\"oct\",\"k\":\"$(head -c 32 /dev/urandom | b64)\"}}"
 
 # ---- a certificate's
