@@ -141,12 +141,7 @@ int kl_cli_settings_load(struct kl_cli *cli)
     cli->settings.session = kl_cli_strdup(cli, found->session);
     cli->settings.vault = kl_cli_strdup(cli, found->vault);
     cli->settings.timeout_ms = (uint32_t)cli->args.number[KL_OPT_TIMEOUT] * 1000;
-    if (found->login_expired || found->login_elsewhere) {
-        /* Even --only-show-errors must not hide that the command runs as another identity. */
-        (void)fprintf(cli->world->err, "kluis: warning: %s\n", found->warning);
-    } else if (found->warning != NULL) {
-        kl_cli_warn(cli, "kluis: warning: %s\n", found->warning);
-    }
+    kl_cli_warn_of_settings(cli, found);
     cli->settings.found = found;
     return code;
 }

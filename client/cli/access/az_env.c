@@ -132,6 +132,7 @@ static const char *ask_node(struct places *p)
     if (kluis_settings_load(settings_env, cli, &found, err, sizeof err) != KLUIS_OK) {
         return kl_cli_format(cli, "%s", err);
     }
+    kl_cli_warn_of_settings(cli, found);
     why = connect_quietly(cli, found);
     kluis_settings_free(found);
     if (why != NULL) {
@@ -189,7 +190,7 @@ static const char *verifying_file(struct kl_cli *cli, const char *cluster_ca,
 }
 
 /* Fetches the certificate for the login host from an IP address. Returns false if no TLS server
- * answers there, or if a server other than the node has no certificate for that host. */
+ * answers there, or if its certificate covers neither that host nor the node's own login host. */
 static bool ask_address(const struct places *p, const char *address, unsigned port,
                         struct https_ca *out)
 {
@@ -204,7 +205,8 @@ static bool ask_address(const struct places *p, const char *address, unsigned po
     if (chain == NULL) {
         return false;
     }
-    ours = port == p->node.port || kl_served_chain_is_for(chain, name);
+    ours = kl_served_chain_is_for(chain, name) ||
+           kl_served_chain_is_for(chain, kl_cli_format(cli, "login.%s", p->node.domain));
     if (ours) {
         kl_served_chain_issuer(chain, issuer, ISSUER_LEN);
         *out = (struct https_ca){verifying_file(cli, p->ca, chain), issuer};
@@ -238,8 +240,9 @@ static void choose_ca(struct places *p)
 
     if (!ask_https(p, &found)) {
         kl_cli_warn(p->cli,
-                    "kluis: warning: the endpoints do not answer on the HTTPS port, so the HTTPS "
-                    "certificate is assumed to come from the cluster's CA.\n");
+                    "kluis: warning: no endpoint presents a certificate for login.%s on the HTTPS "
+                    "port, so that certificate is assumed to come from the cluster's CA.\n",
+                    p->domain);
     } else if (found.file == NULL && !kl_ca_file_is_plain(p->ca)) {
         kl_cli_warn(p->cli,
                     "kluis: warning: other programs cannot read %s; save it as UTF-8 with LF line "

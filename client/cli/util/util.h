@@ -39,6 +39,8 @@ bool kl_cli_is_verbose(const struct kl_cli *cli);
  * given. */
 void kl_cli_warn(const struct kl_cli *cli, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
+/* Prints the warning that came with these settings, if there is one. */
+void kl_cli_warn_of_settings(const struct kl_cli *cli, const struct kluis_settings *found);
 /* Prints one line to standard error, prefixed with the command's name, and returns `code`. With
  * KL_CLI_OK the line is a warning, which --only-show-errors suppresses. */
 int kl_cli_complain(struct kl_cli *cli, int code, const char *format, ...)

@@ -89,6 +89,8 @@ grep -q 'KLUIS_TOKEN_FILE takes precedence over this login' err || fail "no warn
     log_in plain
     is token kluis whoami --query kind --endpoint "localhost:$port" 2>err
     grep -q 'you logged in at other endpoints, so the static token' err || fail "no warning: $(cat err)"
+    kluis az-env --endpoint "localhost:$port" --only-show-errors -o none 2>err
+    is 1 grep -c 'you logged in at other endpoints, so the static token' err
 )
 
 # ---- the creator of a vault may use it

@@ -201,6 +201,14 @@ for _ in $(seq 100); do
     sleep 0.1
 done
 SSL_CERT_FILE=root.crt is "$KLUIS_CA_FILE" ca_of --https-port "$(sed -n 's/^ACCEPT .*://p' web)"
+# Neither does one that has the node's port number on another address.
+openssl s_server -www -accept "127.0.0.2:$https" -naccept 1 -cert root.crt -key root.key >other 2>&1 &
+for _ in $(seq 100); do
+    ! grep -q ACCEPT other || break
+    sleep 0.1
+done
+SSL_CERT_FILE=root.crt is "$KLUIS_CA_FILE" ca_of --endpoint "127.0.0.2:$port" --endpoint "127.0.0.1:$port"
+wait $!
 "$kluisd" --reload "$pid"
 is none ca_of
 grep -qF 'comes from the CA /CN=Company root' said || fail "no warning about the CA: $(cat said)"
