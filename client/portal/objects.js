@@ -44,10 +44,24 @@ export const searchable = (vault, path) => ({
 
 // ---- creating objects and versions
 
-// Returns the settings that a new version starts from, or undefined if there are none or the user may not read them.
-const settingsOf = (way, vault, name) => way.settings?.(vault, name).catch((error) => {
+function ignoreIfUnreadable(error) {
   if (error.status !== 403 && error.status !== 404) throw error;
-});
+}
+
+// Returns the settings that a new version starts from, or undefined if there are none or the user may not read them.
+const settingsOf = (way, vault, name) => way.settings?.(vault, name).catch(ignoreIfUnreadable);
+
+// Describes what a form for a new object would take from an existing one with this name, if anything.
+async function lossOf(way, vault, kind, name) {
+  try {
+    return way.settings && way.loses(await way.settings(vault, name));
+  } catch (error) {
+    if (error.status === 404) return false;
+    if (error.status !== 403) throw error;
+  }
+  const versions = await vaultHost(vault).get(`/${kind.path}/${name}/versions?maxresults=1`).catch(ignoreIfUnreadable);
+  return versions?.value.length > 0 && 'has settings that you may not read';
+}
 
 // Returns the buttons that create a version. `current` is the latest version, or undefined for a new object.
 function makeButtons(vault, kind, current) {
@@ -58,8 +72,7 @@ function makeButtons(vault, kind, current) {
     const hint = `${OBJECT_NAME.hint} If the name already exists, a new version is added.`;
     async function add(settings, data, finish) {
       const name = current ? nameOf(current) : data.get('name');
-      const existing = !current && await settingsOf(way, vault, name);
-      const loss = existing && way.loses(existing);
+      const loss = !current && await lossOf(way, vault, kind, name);
       if (loss) {
         throw new Error(`Name: “${name}” exists and ${loss}, which this form would change. Open it and choose “${verb} version”.`);
       }
