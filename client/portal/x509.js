@@ -3,12 +3,21 @@
 // The short names of attribute types, by their object identifier.
 const TYPES = {
   '2.5.4.3': 'CN',
+  '2.5.4.4': 'SN',
   '2.5.4.5': 'serialNumber',
   '2.5.4.6': 'C',
   '2.5.4.7': 'L',
   '2.5.4.8': 'ST',
+  '2.5.4.9': 'street',
   '2.5.4.10': 'O',
   '2.5.4.11': 'OU',
+  '2.5.4.12': 'title',
+  '2.5.4.13': 'description',
+  '2.5.4.15': 'businessCategory',
+  '2.5.4.17': 'postalCode',
+  '2.5.4.42': 'GN',
+  '2.5.4.97': 'organizationIdentifier',
+  '0.9.2342.19200300.100.1.1': 'UID',
   '0.9.2342.19200300.100.1.25': 'DC',
   '1.2.840.113549.1.9.1': 'emailAddress',
 };
@@ -40,17 +49,17 @@ function dotted({ bytes }) {
 
 function attributeText(attribute) {
   const [type, { tag, bytes }] = elementsOf(attribute);
-  const value = new TextDecoder(ENCODINGS[tag]).decode(bytes).replace(/[\\,+]/g, '\\$&');
+  const value = new TextDecoder(ENCODINGS[tag]).decode(bytes).replace(/[\\,+"<>;]|^[# ]| $/g, '\\$&');
   return `${TYPES[dotted(type)] ?? dotted(type)}=${value}`;
 }
 
-// Returns the issuer in the order of RFC 4514, like the API's subjects, or null if it is not DER.
+// Returns the issuer in the form of RFC 4514, like the API's subjects, or null if it is not DER.
 export function issuerOf(bytes) {
   try {
     const [certificate] = elementsOf({ bytes });
     const [signed] = elementsOf(certificate);
     const [, , issuer] = elementsOf(signed).filter(({ tag }) => tag !== VERSION_TAG);
-    const parts = elementsOf(issuer).map((part) => elementsOf(part).map(attributeText).join(' + '));
+    const parts = elementsOf(issuer).map((part) => elementsOf(part).map(attributeText).reverse().join(' + '));
     return parts.reverse().join(', ');
   } catch {
     return null;
