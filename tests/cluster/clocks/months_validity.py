@@ -25,10 +25,15 @@ class Credential:
     kind: str
     ends: float
     works: object  # A function that tries the credential at a node.
+    header: str = ""  # The header of an access token, which names its signing key.
 
 
 def openssl(command, data=b""):
     return subprocess.run(["openssl", *command.split()], input=data, capture_output=True, check=True).stdout
+
+
+def header_of(tokens):
+    return tokens["access_token"].partition(".")[0]
 
 
 def signed_token(header, issued, life_s, **claims):
@@ -121,19 +126,23 @@ class Validity:
         operator = self.cluster.kluisd("--operator-token", "seal").strip()
         user = self.tokens(n, "password", **USER)
         assert user, f"node {n} refuses a password"
-        return [Credential(kind, now + life_s, works) for kind, life_s, works in (
+        return [Credential(kind, now + life_s, *rest) for kind, life_s, *rest in (
             ("client secret", 2 * DAY,
              lambda n: self.allows(n, f"login --service-principal -u {service['appId']} "
                                       f"--password={service['password']}")),
             ("key", 2 * DAY, lambda n: self.allows(n, sign)),
             ("operator token", 15 * MINUTE, lambda n: self.allows(n, "operator seal-status", KLUIS_TOKEN=operator)),
-            ("access token", HOUR, lambda n: self.access_token_works(n, user["access_token"])),
+            ("access token", HOUR, lambda n: self.access_token_works(n, user["access_token"]), header_of(user)),
             ("refresh token", 14 * DAY, lambda n: self.tokens(n, "refresh_token", client_id=USER["client_id"],
                                                               refresh_token=user["refresh_token"])),
             ("federated token", HOUR, lambda n: self.allows(n, f"login --federated-token {self.federated_token(now)}")),
             ("certificate assertion", 10 * MINUTE,
              lambda n: self.assertion_works(n, self.certificate_assertion(n, now))),
         )]
+
+    def forget_tokens_of_replaced_keys(self, n):
+        current = header_of(self.tokens(n, "password", **USER))
+        self.credentials = [c for c in self.credentials if c.header in ("", current)]
 
     def check_logins(self, n):
         """Tries new credentials, and of each kind the oldest valid one and the one that expired last."""

@@ -264,7 +264,10 @@ class Months(ShiftedCluster):
         self.await_purges_resume()
 
     def wrong_clocks_at_boot(self):
-        """After a short outage the clocks are trusted, so purges that are due by the wrong clocks may happen."""
+        """After a short outage the clocks are trusted, so what is due by the wrong clocks may happen.
+
+        That includes purges, and the removal of a token signing key that was replaced just before the outage.
+        """
         error_s = 2 * HOUR
         self.power_cut(MINUTE, error_s)
         for deletion in self.contents.deleted.values():
@@ -273,6 +276,8 @@ class Months(ShiftedCluster):
                 deletion.grace_until -= error_s
         self.write_and_delete()
         self.set_clock_error(0)
+        self.await_clocks()
+        self.validity.forget_tokens_of_replaced_keys(1)
         self.check()
         self.pass_time(12 * error_s)  # The cluster time runs 10 % slower until the clocks have caught up.
         self.await_purges_resume()
