@@ -7,6 +7,7 @@ The live data is bounded. These settings let everything that a node keeps by des
     purged data, Raft log            shredding or the next snapshot          shred_within = 4 minutes
     request ids                      the request has expired                 unchanged
     audit log                        audit_file_bytes * (audit_files + 1)    2 MiB
+    long-term audit log              audit_long_term_bytes                   1 MiB
     block cache                      cache_bytes in each group               1 MiB
     scheduled backups                --keep                                  3 files
 
@@ -85,6 +86,7 @@ listen_metrics = 127.0.0.1:{port}
 backup_dir = {os.path.abspath("backups")}
 audit_file_bytes = 1MiB
 audit_files = 1
+audit_long_term_bytes = 1MiB
 cache_bytes = 1MiB
 """)
 
@@ -113,7 +115,7 @@ cache_bytes = 1MiB
 def part_of(path):
     if path.parts[0] == "backups":
         return "backups"
-    if path.name.startswith("audit.log"):
+    if path.name.startswith("audit.log") or path.parent.name == "long-term-audit":
         return "audit"
     if path.parent.name == "log":
         return "raft log"
