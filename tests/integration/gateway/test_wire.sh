@@ -194,19 +194,19 @@ new_key=(-newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc)
 openssl req -x509 "${new_key[@]}" -keyout root.key -out root.crt -subj '/CN=Company root' 2>/dev/null
 openssl req -x509 "${new_key[@]}" -keyout node/https.key -out node/https.crt -subj /CN=company -CA root.crt -CAkey root.key \
     -addext 'subjectAltName = DNS:login.kluis.localhost' 2>/dev/null
+# serve_once ADDRESS LOG: starts a web server that presents root.crt to one client, and waits until it listens.
+serve_once() {
+    openssl s_server -www -accept "$1" -naccept 1 -cert root.crt -key root.key >"$2" 2>&1 &
+    for _ in $(seq 100); do
+        ! grep -q ACCEPT "$2" || break
+        sleep 0.1
+    done
+}
 # A web server on the clients' port, whose certificate is for another name, does not decide.
-openssl s_server -www -accept 127.0.0.1:0 -naccept 1 -cert root.crt -key root.key >web 2>&1 &
-for _ in $(seq 100); do
-    ! grep -q ACCEPT web || break
-    sleep 0.1
-done
+serve_once 127.0.0.1:0 web
 SSL_CERT_FILE=root.crt is "$KLUIS_CA_FILE" ca_of --https-port "$(sed -n 's/^ACCEPT .*://p' web)"
 # Neither does one that has the node's port number on another address.
-openssl s_server -www -accept "127.0.0.2:$https" -naccept 1 -cert root.crt -key root.key >other 2>&1 &
-for _ in $(seq 100); do
-    ! grep -q ACCEPT other || break
-    sleep 0.1
-done
+serve_once "127.0.0.2:$https" other
 SSL_CERT_FILE=root.crt is "$KLUIS_CA_FILE" ca_of --endpoint "127.0.0.2:$port" --endpoint "127.0.0.1:$port"
 wait $!
 "$kluisd" --reload "$pid"
