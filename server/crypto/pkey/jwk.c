@@ -299,8 +299,8 @@ static enum kl_status read_oct(const json_t *jwk, struct kl_pkey **out, struct k
     return st;
 }
 
-/* Parses key_ops into a mask. Azure also lists import and export, which are accepted and
- * ignored. */
+/* Parses key_ops into a mask. Azure also lists import and export, which are ignored if the list
+ * has other operations. */
 static enum kl_status read_operations(const json_t *jwk, uint32_t *out, struct kl_flaw *flaw)
 {
     const json_t *list = json_object_get(jwk, "key_ops");
