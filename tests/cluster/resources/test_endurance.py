@@ -7,7 +7,6 @@ The live data is bounded. These settings let everything that a node keeps by des
     purged data, Raft log            shredding or the next snapshot          shred_within = 4 minutes
     request ids                      the request has expired                 unchanged
     audit log                        audit_file_bytes * (audit_files + 1)    2 MiB
-    long-term audit log              audit_long_term_bytes                   1 MiB
     block cache                      cache_bytes in each group               1 MiB
     scheduled backups                --keep                                  3 files
 
@@ -19,7 +18,8 @@ fragmentation, but settles more slowly, because it rises whenever a free page of
 
 Two kinds of LevelDB file cannot level off within this run, and have their own rules. Each LOG is rotated after 1,000
 lines, so the test checks that limit. The manifests grow with each compaction until they are compacted themselves
-(server/store/leveldb/manifest.h), so the test bounds their rate.
+(server/store/leveldb/manifest.h), so the test bounds their rate. On a quiet node, the long-term audit log also fills
+too slowly to level off, so the test checks that it stays within audit_long_term_bytes.
 
 The run has twelve periods, of which the first six are the warm-up. A figure grows if its median rises by more than its
 tolerance in at least three of the five steps between the other periods. Medians ignore the sawtooth of compactions, and
@@ -56,8 +56,10 @@ VAULTS = f"/subscriptions/{SUBSCRIPTION}/resourceGroups/default/providers/Micros
 # The rise from one period to the next that counts as noise. Sizes are in KiB; "resident" is RssAnon plus swap.
 TOLERANCE = {"allocated": 256, "resident": 512, "descriptors": 1, "threads": 0, "raft log": 512, "store": 256,
              "audit": 256, "other files": 16, "backups": 256}
-COLUMNS = (*TOLERANCE, "LevelDB LOG", "manifests")
+COLUMNS = (*TOLERANCE, "LevelDB LOG", "manifests", "long-term")
 LOG_LINES, MANIFEST_KIB_PER_MINUTE = 1000, 8
+# The long-term audit log has many small files, and each occupies whole blocks.
+LONG_TERM_KIB, LONG_TERM_OVERHEAD_KIB = 1024, 256
 
 
 class Loaded(Cluster):
@@ -86,7 +88,7 @@ listen_metrics = 127.0.0.1:{port}
 backup_dir = {os.path.abspath("backups")}
 audit_file_bytes = 1MiB
 audit_files = 1
-audit_long_term_bytes = 1MiB
+audit_long_term_bytes = {LONG_TERM_KIB}KiB
 cache_bytes = 1MiB
 """)
 
@@ -115,7 +117,9 @@ cache_bytes = 1MiB
 def part_of(path):
     if path.parts[0] == "backups":
         return "backups"
-    if path.name.startswith("audit.log") or path.parent.name == "long-term-audit":
+    if path.parent.name == "long-term-audit":
+        return "long-term"
+    if path.name.startswith("audit.log"):
         return "audit"
     if path.parent.name == "log":
         return "raft log"
@@ -402,12 +406,14 @@ def main():
     rate = max(periods[-1][n]["manifests"] - halfway[n]["manifests"] for n in NODES) / (options.minutes / 2)
     print(f"The manifests grow by {rate:.1f} KiB a minute (limit {MANIFEST_KIB_PER_MINUTE}).")
     faults = [f"the load fell behind in a period: {shortfall}" for shortfall in load.shortfalls]
+    faults += [f"the long-term audit log of n{n} exceeds its limit" for n in NODES
+               if max(period[n]["long-term"] for period in periods) > LONG_TERM_KIB + LONG_TERM_OVERHEAD_KIB]
     if judged := options.minutes >= JUDGED_FROM_MINUTES:
         faults += [f"still growing on n{n}: {name}" for n in NODES for name in growing([p[n] for p in periods])]
         faults += ["the manifests grow too fast"] if rate > MANIFEST_KIB_PER_MINUTE else []
     if faults:
         sys.exit("\n".join(f"FAILED: {fault}" for fault in faults))
-    print("PASSED: no call failed;", "LOG and the manifests kept their limits, and all other figures levelled off"
+    print("PASSED: no call failed;", "the files with their own rules kept them, and all other figures levelled off"
           if judged else "the run was too short to judge growth")
 
 
