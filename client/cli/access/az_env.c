@@ -189,8 +189,15 @@ static const char *verifying_file(struct kl_cli *cli, const char *cluster_ca,
     return NULL;
 }
 
+static bool covers_login_or_vaults(struct kl_cli *cli, const struct kl_served_chain *chain,
+                                   const char *domain)
+{
+    return kl_served_chain_is_for(chain, kl_cli_format(cli, "login.%s", domain)) ||
+           kl_served_chain_is_for(chain, kl_cli_format(cli, "any.vault.%s", domain));
+}
+
 /* Fetches the certificate for the login host from an IP address. Returns false if no TLS server
- * answers there, or if its certificate covers neither that host nor the node's own login host. */
+ * answers there, or if its certificate is for neither the clients' domain nor the node's. */
 static bool ask_address(const struct places *p, const char *address, unsigned port,
                         struct https_ca *out)
 {
@@ -205,8 +212,8 @@ static bool ask_address(const struct places *p, const char *address, unsigned po
     if (chain == NULL) {
         return false;
     }
-    ours = kl_served_chain_is_for(chain, name) ||
-           kl_served_chain_is_for(chain, kl_cli_format(cli, "login.%s", p->node.domain));
+    ours = covers_login_or_vaults(cli, chain, p->domain) ||
+           covers_login_or_vaults(cli, chain, p->node.domain);
     if (ours) {
         kl_served_chain_issuer(chain, issuer, ISSUER_LEN);
         *out = (struct https_ca){verifying_file(cli, p->ca, chain), issuer};
@@ -241,7 +248,9 @@ static void choose_ca(struct places *p)
     if (!ask_https(p, &found)) {
         kl_cli_warn(p->cli,
                     "kluis: warning: no endpoint presents a certificate for login.%s on the HTTPS "
-                    "port, so that certificate is assumed to come from the cluster's CA.\n",
+                    "port, so that certificate is assumed to come from the cluster's CA. Check "
+                    "that this machine can reach the port, and run kluisd --check on a node to see "
+                    "whether its certificate lacks that name.\n",
                     p->domain);
     } else if (found.file == NULL && !kl_ca_file_is_plain(p->ca)) {
         kl_cli_warn(p->cli,

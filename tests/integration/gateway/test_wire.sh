@@ -215,3 +215,12 @@ grep -qF 'comes from the CA /CN=Company root' said || fail "no warning about the
 SSL_CERT_FILE=root.crt is "$PWD/root.crt" ca_of
 cat "$KLUIS_CA_FILE" root.crt >both.crt
 is "$PWD/both.crt" ca_of --ca-file both.crt
+# A certificate that covers only the vaults still serves programs that already have a token.
+openssl req -x509 "${new_key[@]}" -keyout node/https.key -out node/https.crt -subj /CN=company -CA root.crt -CAkey root.key \
+    -addext 'subjectAltName = DNS:*.vault.kluis.localhost' 2>/dev/null
+"$kluisd" --reload "$pid"
+SSL_CERT_FILE=root.crt is "$PWD/root.crt" ca_of
+openssl req -x509 "${new_key[@]}" -keyout node/https.key -out node/https.crt -subj /CN=other -CA root.crt -CAkey root.key 2>/dev/null
+"$kluisd" --reload "$pid"
+SSL_CERT_FILE=root.crt is "$KLUIS_CA_FILE" ca_of
+grep -qF 'kluisd --check' said || fail "the warning does not say what to do: $(cat said)"
