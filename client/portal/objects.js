@@ -69,7 +69,8 @@ function makeButtons(vault, kind, current) {
   delete tags['file-encoding']; // this tag describes the old value, and kluis and az would decode the new one with it
   return Object.entries(kind.ways).map(([verb, way], i) => {
     const title = `${verb} ${current ? 'version' : kind.one}`;
-    const hint = `${OBJECT_NAME.hint} If the name already exists, a new version is added.`;
+    const warning = way.settings ? ', which does not inherit the current settings' : '';
+    const hint = `${OBJECT_NAME.hint} If the name already exists, a new version is added${warning}.`;
     async function add(settings, data, finish) {
       const name = current ? nameOf(current) : data.get('name');
       const loss = !current && await lossOf(way, vault, kind, name);

@@ -38,7 +38,8 @@ def prepare():
     Path("unmarked.txt").write_bytes("user=shop".encode("utf-16-le"))
     Path("long.txt").write_text("x" * 25601)
     for command in ("req -x509 -newkey rsa:2048 -nodes -keyout pkcs8.pem -out mail.crt -subj /CN=mail.example.org",
-                    "req -x509 -key pkcs8.pem -out office.crt -utf8 -subj /C=NL/O=<i>Büro+OU=a;b/street=Main/CN=#1",
+                    "req -x509 -key pkcs8.pem -out office.crt -utf8 -subj "
+                    "/jurisdictionC=NL/C=NL/O=<i>Büro+OU=a;b/street=Main/initials=J/CN=#1",
                     "pkcs12 -export -inkey pkcs8.pem -in mail.crt -out mail.pfx -passout pass:sesame",
                     "rsa -in pkcs8.pem -traditional -out pkcs1.pem", "ecparam -name secp384r1 -genkey -out sec1.pem"):
         run("openssl", *command.split())
@@ -221,7 +222,7 @@ class Journeys:
         run("openssl", *f"x509 -req -in {b.width}.csr -CA office.crt -CAkey pkcs8.pem -days 365 -out signed.crt".split())
         kluis(f"certificate pending merge {certificate} --file signed.crt")
         b.click("Refresh")
-        b.sees("Issuer\n" + r"CN=\#1, street=Main, O=\<i\>Büro + OU=a\;b, C=NL")
+        b.sees("Issuer\n" + r"CN=\#1, initials=J, street=Main, O=\<i\>Büro + OU=a\;b, C=NL, jurisdictionC=NL")
         assert "Signing request" not in b.text()
         request()
         b.click("Refresh")
@@ -333,6 +334,7 @@ class Journeys:
         assert b.evaluate("document.querySelector('dialog select').value") == ""
         b.click("Cancel", "Keys")
         submit(b, "Generate key", {"Name": "signing"}, "Generate", "exists and has settings that you may not read")
+        b.sees("does not inherit the current settings")  # This is the only warning for a user who may not list keys.
         b.click("Cancel")
         submit(b, "Generate key", {"Name": "fresh"}, "Generate", "1 of 1")
         kluis("principal update --enabled false --id", self.robot["appId"])
