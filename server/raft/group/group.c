@@ -287,11 +287,34 @@ void kl_group_send_commit(struct kl_group *g, uint64_t to)
     }
 }
 
+/*
+ * libraft workaround N29. After its timeout for a snapshot, libraft sends InstallSnapshot in place
+ * of every heartbeat until it gets a reply, but that message is held back until the stream ends. A
+ * leader that needs the receiver for a majority would step down, and so abort every long transfer.
+ */
+static void send_snapshot_heartbeat(struct kl_group *g, const struct raft_message *install)
+{
+    const struct raft_install_snapshot *snapshot = &install->install_snapshot;
+    const struct raft_message m = {.type = RAFT_APPEND_ENTRIES,
+                                   .server_id = install->server_id,
+                                   .append_entries = {.term = snapshot->term,
+                                                      .prev_log_index = snapshot->last_index,
+                                                      .prev_log_term = snapshot->last_term,
+                                                      .leader_commit = g->raft.commit_index}};
+
+    /* Without a stream, the rejection would reach libraft, which would at once ask again. */
+    if (kl_group_workarounds(g, KL_WORKAROUND_HEARTBEAT) && g->raft.state == RAFT_LEADER &&
+        snapshot->term == g->raft.current_term && kl_stream_sending_to(g, install->server_id)) {
+        transmit(g, &m);
+    }
+}
+
 static void install_wanted(void *ctx, const struct raft_message *m)
 {
     struct kl_group *g = ctx;
 
     if (kl_group_workarounds(g, KL_WORKAROUND_STAGED)) {
+        send_snapshot_heartbeat(g, m);
         kl_stream_install_wanted(g, m);
         return;
     }

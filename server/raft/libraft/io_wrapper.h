@@ -71,7 +71,9 @@ enum kl_workaround {
     /* N27: extend the election timeout after failed rounds, and when syncs are slow. */
     KL_WORKAROUND_PATIENCE = 1 << 27,
     KL_WORKAROUND_COMMIT = 1 << 28, /* N28: never let a repeated message lower the commit index. */
-    KL_WORKAROUND_ALL = (1 << 29) - 2
+    /* N29: send a heartbeat with every InstallSnapshot that a running stream replaces. */
+    KL_WORKAROUND_HEARTBEAT = 1 << 29,
+    KL_WORKAROUND_ALL = (1 << 30) - 2
 };
 
 /* What to do with an InstallSnapshot that a peer sent. */

@@ -145,6 +145,70 @@ static bool watch_stream(struct lab *lab, unsigned from, unsigned to, enum kl_la
     return pass;
 }
 
+/* What node 3 receives during a transfer whose chunks never arrive. */
+struct stalled {
+    uint64_t stream_id, heartbeat_us, longest_gap_us;
+    unsigned streams;
+};
+
+static bool stall_stream(struct lab *lab, unsigned from, unsigned to, enum kl_lane lane,
+                         struct kl_buf *message)
+{
+    struct stalled *s = lab->filter_arg;
+    Kluis__Peer__Message *m = NULL;
+    bool pass;
+
+    (void)from;
+    (void)lane;
+    CHECK_OK(kl_message_unpack(kl_buf_bytes(message), &m));
+    if (m->body_case == KLUIS__PEER__MESSAGE__BODY_STREAM_OFFER) {
+        s->streams += m->stream_offer->stream_id != s->stream_id;
+        s->stream_id = m->stream_offer->stream_id;
+    } else if (m->body_case == KLUIS__PEER__MESSAGE__BODY_APPEND_ENTRIES && to == 3) {
+        if (lab_now_us(lab) - s->heartbeat_us > s->longest_gap_us) {
+            s->longest_gap_us = lab_now_us(lab) - s->heartbeat_us;
+        }
+        s->heartbeat_us = lab_now_us(lab);
+    }
+    pass = m->body_case != KLUIS__PEER__MESSAGE__BODY_STREAM_CHUNK;
+    kl_message_unpacked_free(m);
+    return pass;
+}
+
+/* Lets a transfer outlast libraft's timeout while the leader needs its receiver for a majority. */
+static struct stalled transfer_to_a_needed_voter(unsigned workarounds_off)
+{
+    struct lab *lab = behind();
+    const unsigned leader = lab_leader(lab);
+    struct stalled s = {.heartbeat_us = lab_now_us(lab)};
+
+    lab->nodes[leader].group->io_wrapper.workarounds &= ~workarounds_off;
+    lab->delay_ms = 5;
+    lab->filter = stall_stream;
+    lab->filter_arg = &s;
+    lab_isolate(lab, 3, false);
+    lab_run_ms(lab, LAB_ELECTION_MS);
+    lab_node_stop(lab, leader == 1 ? 2 : 1);
+    lab_run_ms(lab, KL_INSTALL_TIMEOUT_MS + 8 * LAB_ELECTION_MS);
+    lab->filter = NULL;
+    lab_fill(lab, 10000, 1, 100);
+    lab_converge(lab);
+    CHECK(lab_has_vault(lab, 3, 0));
+    lab_free(lab);
+    return s;
+}
+
+/* A leader that stepped down would have to start the transfer again, so it might never finish. */
+TEST(stream, n29_heartbeats_continue_during_a_long_transfer)
+{
+    const uint64_t silence_us = (LAB_ELECTION_MS - 2 * LAB_TICK_MS) * UINT64_C(1000);
+    const struct stalled s = transfer_to_a_needed_voter(0);
+
+    CHECK(s.longest_gap_us < silence_us);
+    CHECK_EQ(s.streams, 1);
+    CHECK(transfer_to_a_needed_voter(KL_WORKAROUND_HEARTBEAT).longest_gap_us >= silence_us);
+}
+
 /* Chunks that are lost are asked for again from the last one that was written. */
 TEST(stream, resumed)
 {
