@@ -288,9 +288,10 @@ void kl_group_send_commit(struct kl_group *g, uint64_t to)
 }
 
 /*
- * libraft workaround N29. After its timeout for a snapshot, libraft sends InstallSnapshot in place
- * of every heartbeat until it gets a reply, but that message is held back until the stream ends. A
- * leader that needs the receiver for a majority would step down, and so abort every long transfer.
+ * libraft workaround N29. After one late reply, or its timeout for a snapshot, libraft sends
+ * InstallSnapshot in place of every heartbeat until it gets a reply. But that message is held back
+ * until the stream ends. A leader that needs the receiver for a majority would step down, and so
+ * abort every long transfer.
  */
 static void send_snapshot_heartbeat(struct kl_group *g, const struct raft_message *install)
 {

@@ -8,7 +8,7 @@
 #include <openssl/crypto.h>
 #include <string.h>
 
-enum { NO_SPACE_PAUSE_MS = 3000 };
+enum { NO_SPACE_PAUSE_MS = 3000, RETRY_DOUBLINGS_MAX = 4 };
 
 enum in_state {
     IN_OPENING, /* the staged store is being created */
@@ -33,7 +33,9 @@ struct kl_stream_in {
     uint8_t digest[KL_STREAM_DIGEST];
     struct chunk *queue, **queue_tail;
     size_t queued;
-    uint64_t heard_us, asked_us;
+    uint64_t heard_us;  /* when the sender was last heard */
+    uint64_t active_us; /* when chunks were last requested, or one arrived or was written */
+    unsigned retries;   /* requests after a silence, up to RETRY_DOUBLINGS_MAX */
     /* The chunk that a worker thread is writing. */
     struct {
         struct chunk *chunk;
@@ -63,7 +65,7 @@ static void ask(struct kl_stream_in *s)
     body.credit = KL_STREAM_CREDIT;
     m.body_case = KLUIS__PEER__MESSAGE__BODY_STREAM_REQUEST;
     m.stream_request = &body;
-    s->asked_us = kl_group_now_us(s->g);
+    s->active_us = kl_group_now_us(s->g);
     kl_group_send(s->g, s->from, KL_LANE_BULK, &m);
 }
 
@@ -258,6 +260,9 @@ void kl_stream_on_offer(struct kl_group *g, uint64_t from, const Kluis__Peer__St
         acknowledge(g, from, m->stream_id, 0, true, false);
         return;
     }
+    if (s != NULL && s->state == IN_WHOLE && g->io_wrapper.held.type != 0) {
+        return; /* the staged store is about to be installed, and must not be replaced */
+    }
     if (s != NULL) {
         if (s->aborted || s->from != from || s->id != m->stream_id) {
             if (!s->aborted) {
@@ -266,11 +271,7 @@ void kl_stream_on_offer(struct kl_group *g, uint64_t from, const Kluis__Peer__St
             return;
         }
         s->heard_us = kl_group_now_us(g);
-        if (s->state == IN_WHOLE) {
-            acknowledge(g, from, s->id, s->seq, true, false);
-        } else if (s->state == IN_RECEIVING) {
-            ask(s);
-        }
+        acknowledge(g, from, s->id, s->seq, s->state == IN_WHOLE, false);
         return;
     }
     if (kl_group_now_us(g) < g->space.no_stream_until_us) {
@@ -389,7 +390,7 @@ static void chunk_done(void *arg)
     }
     s->seq++;
     memcpy(s->digest, s->job.digest, sizeof s->digest);
-    s->heard_us = kl_group_now_us(g);
+    s->heard_us = s->active_us = kl_group_now_us(g);
     if (last) {
         s->state = IN_WHOLE;
         g->streams_received++;
@@ -447,9 +448,10 @@ bool kl_stream_on_chunk(struct kl_group *g, uint64_t from, Kluis__Peer__Message 
         s->state != IN_RECEIVING) {
         return false;
     }
+    s->heard_us = s->active_us = kl_group_now_us(g);
     expected = s->seq + s->queued + (s->working ? 1 : 0) + 1;
     if (in->seq != expected || s->queued >= 2 * KL_STREAM_CREDIT) {
-        return false; /* a chunk was lost; kl_stream_recv_step() requests it again */
+        return false; /* a repetition, or a gap that kl_stream_recv_step() will request */
     }
     if (!chunk_ok(in)) {
         in_fail(s, KL_PROTOCOL);
@@ -459,7 +461,6 @@ bool kl_stream_on_chunk(struct kl_group *g, uint64_t from, Kluis__Peer__Message 
     if (c == NULL) {
         return false;
     }
-    s->heard_us = kl_group_now_us(g);
     c->message = m;
     *s->queue_tail = c;
     s->queue_tail = &c->next;
@@ -482,13 +483,11 @@ void kl_stream_recv_step(struct kl_group *g)
 {
     struct kl_stream_in *s = g->in;
     uint64_t now;
-    uint64_t last;
 
     if (s == NULL || s->aborted || s->working) {
         return;
     }
     now = kl_group_now_us(g);
-    last = s->asked_us > s->heard_us ? s->asked_us : s->heard_us;
     if (s->state == IN_WHOLE &&
         (atomic_load(&g->applied) >= s->applied ||
          now - s->heard_us > (uint64_t)KL_STREAM_KEEP_MS * 1000) &&
@@ -496,7 +495,10 @@ void kl_stream_recv_step(struct kl_group *g)
         in_drop(s); /* the staged store is no longer needed */
     } else if (s->state == IN_RECEIVING && now - s->heard_us > (uint64_t)KL_STREAM_KEEP_MS * 1000) {
         in_fail(s, KL_TIMEOUT);
-    } else if (s->state == IN_RECEIVING && now - last > (uint64_t)KL_STREAM_RETRY_MS * 1000) {
+    } else if (s->state == IN_RECEIVING &&
+               now - s->active_us > ((uint64_t)KL_STREAM_RETRY_MS * 1000 << s->retries)) {
+        /* The link may only be slow, and each request adds a whole window to its queue. */
+        s->retries += s->retries < RETRY_DOUBLINGS_MAX;
         ask(s);
     }
 }

@@ -175,25 +175,33 @@ static bool stall_stream(struct lab *lab, unsigned from, unsigned to, enum kl_la
     return pass;
 }
 
-/* Lets a transfer outlast libraft's timeout while the leader needs its receiver for a majority. */
+/* Runs a transfer whose receiver the leader needs for a majority. A few replies are lost, and the
+ * transfer outlasts libraft's timeout. */
 static struct stalled transfer_to_a_needed_voter(unsigned workarounds_off)
 {
     struct lab *lab = behind();
     const unsigned leader = lab_leader(lab);
     struct stalled s = {.heartbeat_us = lab_now_us(lab)};
 
-    lab->nodes[leader].group->io_wrapper.workarounds &= ~workarounds_off;
+    for (unsigned i = 1; i <= 3; i++) {
+        lab->nodes[i].group->io_wrapper.workarounds &= ~workarounds_off;
+    }
     lab->delay_ms = 5;
     lab->filter = stall_stream;
     lab->filter_arg = &s;
     lab_isolate(lab, 3, false);
     lab_run_ms(lab, LAB_ELECTION_MS);
     lab_node_stop(lab, leader == 1 ? 2 : 1);
-    lab_run_ms(lab, KL_INSTALL_TIMEOUT_MS + 8 * LAB_ELECTION_MS);
+    lab->cut[3][leader] = true;
+    lab_run_ms(lab, 3 * LAB_TICK_MS);
+    lab->cut[3][leader] = false;
+    lab_run_ms(lab, KL_INSTALL_TIMEOUT_MS + 3 * LAB_ELECTION_MS);
     lab->filter = NULL;
-    lab_fill(lab, 10000, 1, 100);
-    lab_converge(lab);
-    CHECK(lab_has_vault(lab, 3, 0));
+    if (workarounds_off == 0) {
+        lab_fill(lab, 10000, 1, 100);
+        lab_converge(lab);
+        CHECK(lab_has_vault(lab, 3, 0));
+    }
     lab_free(lab);
     return s;
 }
@@ -201,7 +209,7 @@ static struct stalled transfer_to_a_needed_voter(unsigned workarounds_off)
 /* A leader that stepped down would have to start the transfer again, so it might never finish. */
 TEST(stream, n29_heartbeats_continue_during_a_long_transfer)
 {
-    const uint64_t silence_us = (LAB_ELECTION_MS - 2 * LAB_TICK_MS) * UINT64_C(1000);
+    const uint64_t silence_us = LAB_ELECTION_MS * UINT64_C(1000) * 2 / 3;
     const struct stalled s = transfer_to_a_needed_voter(0);
 
     CHECK(s.longest_gap_us < silence_us);
@@ -221,6 +229,91 @@ TEST(stream, resumed)
     CHECK_EQ(c.offers, 1);
     CHECK(c.requests >= 2);
     CHECK_EQ(c.resumed_after, 5);
+    CHECK_EQ(lab->nodes[3].group->streams_received, 1);
+    lab_free(lab);
+}
+
+/* The bulk messages to node 3, which wait in order until the test delivers them. */
+struct slow_link {
+    struct cutter seen;
+    struct kl_buf waiting[256];
+    unsigned from, n;
+};
+
+static bool hold_bulk(struct lab *lab, unsigned from, unsigned to, enum kl_lane lane,
+                      struct kl_buf *message)
+{
+    struct slow_link *link = lab->filter_arg;
+
+    CHECK(watch_stream(lab, from, to, lane, message));
+    if (to != 3 || lane != KL_LANE_BULK || link->seen.chunks == 0) {
+        return true;
+    }
+    CHECK(link->n < sizeof link->waiting / sizeof link->waiting[0]);
+    link->from = from;
+    link->waiting[link->n] = KL_BUF(KL_PEER_MESSAGE_MAX);
+    CHECK_OK(kl_buf_put(&link->waiting[link->n++], message->ptr, message->len));
+    return false;
+}
+
+static bool holds_a_chunk(struct lab *lab, void *arg)
+{
+    (void)lab;
+    return ((const struct slow_link *)arg)->n != 0;
+}
+
+/* Each request makes the sender repeat its whole window. Neither the wait for a slow chunk nor the
+ * wait behind those repetitions may therefore lead to ever more requests. */
+TEST(stream, a_slow_link_causes_one_repetition)
+{
+    enum { SLOW_CHUNKS = 2 };
+    struct lab *lab = behind();
+    struct slow_link link = {0};
+
+    lab->filter = hold_bulk;
+    lab->filter_arg = &link;
+    lab_isolate(lab, 3, false);
+    CHECK(lab_run_until(lab, holds_a_chunk, &link, 10000));
+    for (unsigned i = 0; i < link.n; i++) {
+        lab_run_ms(lab, KL_STREAM_RETRY_MS * (i < SLOW_CHUNKS ? 12 : 2) / 10);
+        kl_group_receive(lab->nodes[3].group, link.from, kl_buf_bytes(&link.waiting[i]));
+        kl_buf_wipe(&link.waiting[i]);
+        CHECK(link.seen.requests <= 2);
+    }
+    lab->filter = NULL;
+    rejoin(lab);
+    CHECK_EQ(link.seen.requests, 2);
+    CHECK_EQ(lab->nodes[3].group->streams_received, 1);
+    lab_free(lab);
+}
+
+static bool holds_install(struct lab *lab, void *arg)
+{
+    (void)arg;
+    return lab->nodes[3].group->io_wrapper.held.type != 0;
+}
+
+static bool offered_again(struct lab *lab, void *arg)
+{
+    (void)lab;
+    return ((const struct cutter *)arg)->offers >= 2;
+}
+
+/* A reader of the old store delays the installation until the leader offers another stream. */
+TEST(stream, a_delayed_installation_keeps_the_staged_store)
+{
+    struct lab *lab = behind();
+    struct cutter c = {0};
+
+    lab->filter = watch_stream;
+    lab->filter_arg = &c;
+    CHECK(kl_group_gate_enter(lab->nodes[3].group));
+    lab_isolate(lab, 3, false);
+    CHECK(lab_run_until(lab, holds_install, NULL, 10000));
+    lab->skew_us[lab_leader(lab)] += KL_STREAM_INSTALL_MS * UINT64_C(1000);
+    CHECK(lab_run_until(lab, offered_again, &c, 10000));
+    kl_group_gate_leave(lab->nodes[3].group);
+    rejoin(lab);
     CHECK_EQ(lab->nodes[3].group->streams_received, 1);
     lab_free(lab);
 }
