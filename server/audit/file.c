@@ -251,7 +251,7 @@ enum kl_status kl_audit_check_chain(const char *path, char *err, size_t err_len)
     if (f.chain_fd >= 0) {
         st = load_chain(&f);
         (void)close(f.chain_fd);
-        kl_wipe(&f, sizeof f);
+        kl_chain_close(&f.chain);
         return st == KL_OK ? st : failed(st, err, err_len, path, ".chain", chain_damaged);
     }
     if (errno != ENOENT) {

@@ -374,6 +374,7 @@ TEST(verify, chain_that_cannot_continue)
 {
     char path[TRAIL_PATH_LEN];
     char name[TRAIL_PATH_LEN + 8];
+    char err[1024];
     struct kl_audit_options o;
     struct kl_audit *audit;
 
@@ -382,10 +383,12 @@ TEST(verify, chain_that_cannot_continue)
     audit = trail_open(&o);
     trail_write(audit, 1);
     check_refused(&o, KL_ALREADY_EXISTS, "another process writes this audit log");
+    CHECK_OK(kl_audit_check_chain(path, err, sizeof err));
     kl_audit_free(audit);
     (void)snprintf(name, sizeof name, "%s.chain", path);
     trail_put(name, "damaged", 7);
     check_refused(&o, KL_CORRUPT, "is damaged, so the audit log's hash chain cannot continue");
+    CHECK_STATUS(kl_audit_check_chain(path, err, sizeof err), KL_CORRUPT);
     CHECK_EQ(unlink(name), 0);
     check_refused(&o, KL_CORRUPT, "is missing, so the audit log's hash chain cannot continue");
 }
