@@ -58,6 +58,23 @@ void sim_fitness_report(struct sim_node *n)
     (void)sim_schedule(w, SIM_EV_REPORT, n, (uint64_t)KL_FITNESS_PERIOD_MS * SIM_MS);
 }
 
+bool sim_fitness_links_are_reliable(struct sim_world *w)
+{
+    for (unsigned i = 0; i < SIM_NODES_MAX; i++) {
+        struct sim_node *n = &w->nodes[i];
+
+        for (uint64_t id = 1; n->up && n->fitness != NULL && id <= SIM_NODES_MAX; id++) {
+            struct kl_voter_links links;
+
+            kl_fitness_links(n->fitness, &id, 1, n->clock.mono_us(n), &links);
+            if (sim_net_connected(w, n->id, id) && !links.reliable) {
+                return false;
+            }
+        }
+    }
+    return true;
+}
+
 bool sim_fitness_letter(struct sim_node *n, uint64_t from, struct kl_bytes message)
 {
     if (message.len == 0 || message.ptr[0] != MARK) {

@@ -139,6 +139,12 @@ static void homecoming(struct sim_world *w)
         return;
     }
     sim_world_run(w, w->now_us + 3 * wait_us, astray);
+    /* A link is distrusted for a while after its repair, which is a reason to move leadership. */
+    if (!w->failed && !sim_watch_home(w) && !sim_fitness_links_are_reliable(w)) {
+        sim_world_run(w, w->now_us + w->plan.heal_us, sim_fitness_links_are_reliable);
+        sim_world_run(w, w->now_us + 16 * wait_us + w->plan.heal_us, sim_watch_home);
+        sim_world_run(w, w->now_us + 3 * wait_us, astray);
+    }
     if (!w->failed && !sim_watch_home(w)) {
         describe(w, "leadership leaves home for no reason");
     }

@@ -113,6 +113,24 @@ TEST(sim, a_full_leader_without_a_view_hands_over_once)
     CHECK(!out.failed && out.stats.episodes > 0);
 }
 
+/* In this seed, the successor loses its own view while leadership is transferred to it. */
+TEST(sim, a_successor_may_lose_its_view_during_the_transfer)
+{
+    struct sim_outcome out;
+
+    sim_run_seed(548945257, &(struct sim_options){0}, &out);
+    CHECK(!out.failed && out.stats.episodes > 0);
+}
+
+/* Here the leader distrusts its links for over ten seconds after their repair, and hands over. */
+TEST(sim, a_repaired_link_may_still_move_leadership)
+{
+    struct sim_outcome out;
+
+    sim_run_seed(548925804, &(struct sim_options){0}, &out);
+    CHECK(!out.failed && out.stats.cuts > 0);
+}
+
 /* Here the only node with a view cannot take over, so the others must not pass leadership around. */
 TEST(sim, no_detour_to_a_full_voter)
 {

@@ -83,6 +83,7 @@ void sim_together_begin(struct sim_world *w)
     w->stats.episodes++;
     t->fault = kind + 1;
     memset(t->without_view, 0, sizeof t->without_view);
+    memset(t->successors, 0, sizeof t->successors);
     t->since_us = w->now_us;
     t->served_us = removes_leader(f) ? 0 : w->now_us;
     set_disks(w, f);
@@ -122,27 +123,46 @@ static void wait_for_calm(struct sim_world *w)
     }
 }
 
+static enum kl_fit own_fitness(struct sim_node *n)
+{
+    return kl_fitness_of(n->fitness, n->id, n->clock.mono_us(n));
+}
+
+/* Returns a bit for the id of each node that is fit now. */
+static unsigned fit_nodes(struct sim_world *w)
+{
+    unsigned fit = 0;
+
+    for (unsigned i = 0; i < nodes_n(w); i++) {
+        struct sim_node *n = &w->nodes[i];
+
+        fit |= n->up && n->fitness != NULL && own_fitness(n) == KL_FIT ? 1u << n->id : 0;
+    }
+    return fit;
+}
+
 /* A store that refuses all writes may miss a metadata entry that another store has just applied. A
- * leader of vaults on that node loses its view, and must hand over to a node that has one. */
+ * leader of vaults on that node loses its view, and must hand over to a node that has one. That
+ * node may lose its own view before the transfer has finished. */
 static void allow_required_transfer(struct sim_world *w, unsigned g)
 {
     struct sim_together *t = &w->together;
     const struct sim_replica *r = sim_leader(w, g);
-    enum kl_fit fit;
 
     if (r == NULL || r->group_id == 0 || r->node->fitness == NULL || !r->live.exhausted) {
         return;
     }
-    fit = kl_fitness_of(r->node->fitness, r->node->id, r->node->clock.mono_us(r->node));
-    if (fit == KL_FIT_NO_VIEW) {
-        t->without_view[g] = r->node->id;
-    } else if (fit == KL_FIT && t->without_view[g] != 0 && t->without_view[g] != r->node->id) {
-        t->without_view[g] = 0;
+    if (t->without_view[g] != 0 && t->without_view[g] != r->node->id &&
+        ((t->successors[g] | fit_nodes(w)) >> r->node->id & 1) != 0) {
+        t->without_view[g] = t->successors[g] = 0;
         t->elections++;
         if (r->disk.full) { /* The successor serves only after the logs have taken an entry. */
             t->since_us = w->now_us;
             t->served_us = 0;
         }
+    } else if (own_fitness(r->node) == KL_FIT_NO_VIEW) {
+        t->without_view[g] = r->node->id;
+        t->successors[g] |= fit_nodes(w);
     }
 }
 
