@@ -18,7 +18,8 @@
  * chunk n as be32 key length, key, be32 value length, value. A receiver that loses the connection
  * or a chunk asks to resume after the last chunk it has written. The sender keeps its snapshot and
  * the digests of unacknowledged chunks through up to KL_STREAM_KEEP_MS of silence, during which it
- * repeats its offer. A receiver that knows the stream answers that with an acknowledgement.
+ * repeats its offer. The receiver answers with a request, or with an acknowledgement if chunks are
+ * still arriving.
  *
  * A record under KL_STREAM_MARK, a key that the state machine never uses, marks the staged store as
  * complete. It is deleted once that store has become the live one.

@@ -271,7 +271,13 @@ void kl_stream_on_offer(struct kl_group *g, uint64_t from, const Kluis__Peer__St
             return;
         }
         s->heard_us = kl_group_now_us(g);
-        acknowledge(g, from, s->id, s->seq, s->state == IN_WHOLE, false);
+        /* An offer queues behind the chunks, so after a silence it shows that they were lost. */
+        if (s->state == IN_RECEIVING && !s->working &&
+            s->heard_us - s->active_us > (uint64_t)KL_STREAM_RETRY_MS * 1000 / 2) {
+            ask(s);
+        } else {
+            acknowledge(g, from, s->id, s->seq, s->state == IN_WHOLE, false);
+        }
         return;
     }
     if (kl_group_now_us(g) < g->space.no_stream_until_us) {

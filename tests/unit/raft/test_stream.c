@@ -233,6 +233,35 @@ TEST(stream, resumed)
     lab_free(lab);
 }
 
+static bool resumed_after_cut(struct lab *lab, void *arg)
+{
+    const struct cutter *c = arg;
+
+    (void)lab;
+    return c->chunks >= c->cut_at && !c->cutting;
+}
+
+/* The backoff for slow links does not delay the request after each further loss. */
+TEST(stream, resumed_promptly_after_every_loss)
+{
+    struct lab *lab = behind();
+    struct cutter c = {0};
+
+    lab->filter = watch_stream;
+    lab->filter_arg = &c;
+    lab_isolate(lab, 3, false);
+    for (unsigned i = 0; i < 3; i++) {
+        const uint64_t began_us = lab_now_us(lab);
+
+        c.cut_at = c.chunks + 2;
+        CHECK(lab_run_until(lab, resumed_after_cut, &c, 20000));
+        CHECK(lab_now_us(lab) - began_us < KL_STREAM_RETRY_MS * UINT64_C(3500));
+    }
+    rejoin(lab);
+    CHECK_EQ(c.offers, 1);
+    lab_free(lab);
+}
+
 /* The bulk messages to node 3, which wait in order until the test delivers them. */
 struct slow_link {
     struct cutter seen;
