@@ -304,7 +304,7 @@ TEST(stream, a_slow_link_causes_one_repetition)
     lab_isolate(lab, 3, false);
     CHECK(lab_run_until(lab, holds_a_chunk, &link, 10000));
     for (unsigned i = 0; i < link.n; i++) {
-        lab_run_ms(lab, KL_STREAM_RETRY_MS * (i < SLOW_CHUNKS ? 12 : 2) / 10);
+        lab_run_ms(lab, KL_STREAM_RETRY_MS * (i < SLOW_CHUNKS ? 12u : 2u) / 10);
         kl_group_receive(lab->nodes[3].group, link.from, kl_buf_bytes(&link.waiting[i]));
         kl_buf_wipe(&link.waiting[i]);
         CHECK(link.seen.requests <= 2);
