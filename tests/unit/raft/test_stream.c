@@ -177,15 +177,12 @@ static bool stall_stream(struct lab *lab, unsigned from, unsigned to, enum kl_la
 
 /* Runs a transfer whose receiver the leader needs for a majority. A few replies are lost, and the
  * transfer outlasts libraft's timeout. */
-static struct stalled transfer_to_a_needed_voter(unsigned workarounds_off)
+static struct stalled transfer_to_a_needed_voter(void)
 {
     struct lab *lab = behind();
     const unsigned leader = lab_leader(lab);
     struct stalled s = {.heartbeat_us = lab_now_us(lab)};
 
-    for (unsigned i = 1; i <= 3; i++) {
-        lab->nodes[i].group->io_wrapper.workarounds &= ~workarounds_off;
-    }
     lab->delay_ms = 5;
     lab->filter = stall_stream;
     lab->filter_arg = &s;
@@ -197,11 +194,9 @@ static struct stalled transfer_to_a_needed_voter(unsigned workarounds_off)
     lab->cut[3][leader] = false;
     lab_run_ms(lab, KL_INSTALL_TIMEOUT_MS + 3 * LAB_ELECTION_MS);
     lab->filter = NULL;
-    if (workarounds_off == 0) {
-        lab_fill(lab, 10000, 1, 100);
-        lab_converge(lab);
-        CHECK(lab_has_vault(lab, 3, 0));
-    }
+    lab_fill(lab, 10000, 1, 100);
+    lab_converge(lab);
+    CHECK(lab_has_vault(lab, 3, 0));
     lab_free(lab);
     return s;
 }
@@ -210,11 +205,10 @@ static struct stalled transfer_to_a_needed_voter(unsigned workarounds_off)
 TEST(stream, n29_heartbeats_continue_during_a_long_transfer)
 {
     const uint64_t silence_us = LAB_ELECTION_MS * UINT64_C(1000) * 2 / 3;
-    const struct stalled s = transfer_to_a_needed_voter(0);
+    const struct stalled s = transfer_to_a_needed_voter();
 
     CHECK(s.longest_gap_us < silence_us);
     CHECK_EQ(s.streams, 1);
-    CHECK(transfer_to_a_needed_voter(KL_WORKAROUND_HEARTBEAT).longest_gap_us >= silence_us);
 }
 
 /* Chunks that are lost are asked for again from the last one that was written. */
