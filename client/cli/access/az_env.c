@@ -189,10 +189,15 @@ static const char *verifying_file(struct kl_cli *cli, const char *cluster_ca,
     return NULL;
 }
 
+static char *login_host(struct kl_cli *cli, const char *domain)
+{
+    return kl_cli_format(cli, "login.%s", domain);
+}
+
 static bool covers_login_or_vaults(struct kl_cli *cli, const struct kl_served_chain *chain,
                                    const char *domain)
 {
-    return kl_served_chain_is_for(chain, kl_cli_format(cli, "login.%s", domain)) ||
+    return kl_served_chain_is_for(chain, login_host(cli, domain)) ||
            kl_served_chain_is_for(chain, kl_cli_format(cli, "any.vault.%s", domain));
 }
 
@@ -203,8 +208,7 @@ static bool ask_address(const struct places *p, const char *address, unsigned po
 {
     struct kl_cli *cli = p->cli;
     void (*const before)(int) = signal(SIGPIPE, SIG_IGN);
-    char *name = kl_cli_format(cli, "login.%s", p->domain);
-    struct kl_served_chain *chain = kl_served_chain_new(address, port, name);
+    struct kl_served_chain *chain = kl_served_chain_new(address, port, login_host(cli, p->domain));
     char *issuer = kl_cli_alloc(cli, ISSUER_LEN);
     bool ours;
 
