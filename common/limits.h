@@ -575,7 +575,7 @@
 #define KL_STREAM_REST_MAX_US 10000
 /* How long a snapshot stays pinned for a receiver that has stopped responding. */
 #define KL_STREAM_KEEP_MS 60000
-/* Interval at which snapshot offers and requests are repeated. */
+/* Interval at which snapshot offers are repeated. Repeated requests back off from this interval. */
 #define KL_STREAM_RETRY_MS 1000
 /* Time that a receiver has to install the snapshot it has received. */
 #define KL_STREAM_INSTALL_MS 5000

@@ -260,10 +260,10 @@ void kl_stream_on_offer(struct kl_group *g, uint64_t from, const Kluis__Peer__St
         acknowledge(g, from, m->stream_id, 0, true, false);
         return;
     }
-    if (s != NULL && s->state == IN_WHOLE && g->io_wrapper.held.type != 0) {
-        return; /* the staged store is about to be installed, and must not be replaced */
-    }
     if (s != NULL) {
+        if (s->state == IN_WHOLE && g->io_wrapper.held.type != 0) {
+            return; /* the staged store is about to be installed, and must not be replaced */
+        }
         if (s->aborted || s->from != from || s->id != m->stream_id) {
             if (!s->aborted) {
                 in_drop(s); /* the sender repeats its offer */
