@@ -192,8 +192,12 @@ ca_of() { kluis az-env --query 'environment.REQUESTS_CA_BUNDLE || `"none"`' "$@"
 is "$KLUIS_CA_FILE" ca_of
 new_key=(-newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc)
 openssl req -x509 "${new_key[@]}" -keyout root.key -out root.crt -subj '/CN=Company root' 2>/dev/null
-openssl req -x509 "${new_key[@]}" -keyout node/https.key -out node/https.crt -subj /CN=company -CA root.crt -CAkey root.key \
-    -addext 'subjectAltName = DNS:login.kluis.localhost' 2>/dev/null
+# issue_https HOST: replaces the node's HTTPS certificate with one that the company's CA issues for HOST.
+issue_https() {
+    openssl req -x509 "${new_key[@]}" -keyout node/https.key -out node/https.crt -subj /CN=company \
+        -CA root.crt -CAkey root.key -addext "subjectAltName = DNS:$1" 2>/dev/null
+}
+issue_https login.kluis.localhost
 # serve_once ADDRESS LOG: starts a web server that presents root.crt to one client, and waits until it listens.
 serve_once() {
     openssl s_server -www -accept "$1" -naccept 1 -cert root.crt -key root.key >"$2" 2>&1 &
@@ -216,11 +220,10 @@ SSL_CERT_FILE=root.crt is "$PWD/root.crt" ca_of
 cat "$KLUIS_CA_FILE" root.crt >both.crt
 is "$PWD/both.crt" ca_of --ca-file both.crt
 # A certificate that covers only the vaults still serves programs that already have a token.
-openssl req -x509 "${new_key[@]}" -keyout node/https.key -out node/https.crt -subj /CN=company -CA root.crt -CAkey root.key \
-    -addext 'subjectAltName = DNS:*.vault.kluis.localhost' 2>/dev/null
+issue_https '*.vault.kluis.localhost'
 "$kluisd" --reload "$pid"
 SSL_CERT_FILE=root.crt is "$PWD/root.crt" ca_of
-openssl req -x509 "${new_key[@]}" -keyout node/https.key -out node/https.crt -subj /CN=other -CA root.crt -CAkey root.key 2>/dev/null
+issue_https other.example
 "$kluisd" --reload "$pid"
 SSL_CERT_FILE=root.crt is "$KLUIS_CA_FILE" ca_of
 grep -qF 'kluisd --check' said || fail "the warning does not say what to do: $(cat said)"
