@@ -58,21 +58,24 @@ void sim_fitness_report(struct sim_node *n)
     (void)sim_schedule(w, SIM_EV_REPORT, n, (uint64_t)KL_FITNESS_PERIOD_MS * SIM_MS);
 }
 
-bool sim_fitness_links_are_reliable(struct sim_world *w)
+bool sim_fitness_home_distrusts_a_link(struct sim_world *w)
 {
     for (unsigned i = 0; i < SIM_NODES_MAX; i++) {
         struct sim_node *n = &w->nodes[i];
 
-        for (uint64_t id = 1; n->up && n->fitness != NULL && id <= SIM_NODES_MAX; id++) {
+        if (!n->up || n->fitness == NULL || sim_distance(n->id) != KL_DISTANCE_HOME) {
+            continue;
+        }
+        for (uint64_t id = 1; id <= SIM_NODES_MAX; id++) {
             struct kl_voter_links links;
 
             kl_fitness_links(n->fitness, &id, 1, n->clock.mono_us(n), &links);
             if (sim_net_connected(w, n->id, id) && !links.reliable) {
-                return false;
+                return true;
             }
         }
     }
-    return true;
+    return false;
 }
 
 bool sim_fitness_letter(struct sim_node *n, uint64_t from, struct kl_bytes message)

@@ -76,8 +76,8 @@ bool sim_clock_held(void *ctx); /* ctx is a struct sim_node */
 /* fitness.c: exchanges the reports from which leaders are placed, in the node's context. */
 void sim_fitness_start(struct sim_node *n);
 void sim_fitness_report(struct sim_node *n);
-/* Returns true if no node still distrusts its link to a connected peer. */
-bool sim_fitness_links_are_reliable(struct sim_world *w);
+/* Returns true if a node of the home region still distrusts its link to a connected peer. */
+bool sim_fitness_home_distrusts_a_link(struct sim_world *w);
 /* Handles a report from another node. Returns false for any other message. */
 bool sim_fitness_letter(struct sim_node *n, uint64_t from, struct kl_bytes message);
 

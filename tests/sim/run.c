@@ -124,10 +124,32 @@ static bool astray(struct sim_world *w)
     return !sim_watch_home(w);
 }
 
+static bool all_groups_have_leaders(struct sim_world *w)
+{
+    for (unsigned g = 0; g < w->plan.groups; g++) {
+        if (sim_leader(w, g) == NULL) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* A link is distrusted for a while after its repair. That is a reason to transfer leadership, but
+ * only within the home region. Waits for such a transfer, and returns true if it has finished. */
+static bool moves_within_home(struct sim_world *w)
+{
+    if (!sim_fitness_home_distrusts_a_link(w)) {
+        return false;
+    }
+    sim_world_run(w, w->now_us + (uint64_t)w->plan.election_ms * SIM_MS, all_groups_have_leaders);
+    return sim_watch_home(w);
+}
+
 /* With regions: leadership comes home, however long that has been put off, and stays there. */
 static void homecoming(struct sim_world *w)
 {
     uint64_t wait_us = (uint64_t)w->plan.failback_ms * SIM_MS;
+    uint64_t until_us;
 
     if (!w->plan.regions || w->failed) {
         return;
@@ -138,13 +160,10 @@ static void homecoming(struct sim_world *w)
         describe(w, "leadership does not come home");
         return;
     }
-    sim_world_run(w, w->now_us + 3 * wait_us, astray);
-    /* A link is distrusted for a while after its repair, which is a reason to move leadership. */
-    if (!w->failed && !sim_watch_home(w) && !sim_fitness_links_are_reliable(w)) {
-        sim_world_run(w, w->now_us + w->plan.heal_us, sim_fitness_links_are_reliable);
-        sim_world_run(w, w->now_us + 16 * wait_us + w->plan.heal_us, sim_watch_home);
-        sim_world_run(w, w->now_us + 3 * wait_us, astray);
-    }
+    until_us = w->now_us + 3 * wait_us;
+    do {
+        sim_world_run(w, until_us, astray);
+    } while (!w->failed && !sim_watch_home(w) && moves_within_home(w));
     if (!w->failed && !sim_watch_home(w)) {
         describe(w, "leadership leaves home for no reason");
     }

@@ -12,6 +12,7 @@
 #include "tests/sim/parts.h"
 
 #include "server/raft/group/fitness.h"
+#include "server/raft/group/impl.h"
 
 #include <inttypes.h>
 #include <string.h>
@@ -123,20 +124,18 @@ static void wait_for_calm(struct sim_world *w)
     }
 }
 
-static enum kl_fit own_fitness(struct sim_node *n)
+static enum kl_fit fitness_seen_by(struct sim_node *n, uint64_t id)
 {
-    return kl_fitness_of(n->fitness, n->id, n->clock.mono_us(n));
+    return kl_fitness_of(n->fitness, id, n->clock.mono_us(n));
 }
 
-/* Returns a bit for the id of each node that is fit now. */
-static unsigned fit_nodes(struct sim_world *w)
+/* Returns a bit for the id of each node that the leader now considers fit. */
+static unsigned fit_nodes(struct sim_node *leader)
 {
     unsigned fit = 0;
 
-    for (unsigned i = 0; i < nodes_n(w); i++) {
-        struct sim_node *n = &w->nodes[i];
-
-        fit |= n->up && n->fitness != NULL && own_fitness(n) == KL_FIT ? 1u << n->id : 0;
+    for (unsigned id = 1; id <= nodes_n(leader->w); id++) {
+        fit |= fitness_seen_by(leader, id) == KL_FIT ? 1u << id : 0;
     }
     return fit;
 }
@@ -148,21 +147,25 @@ static void allow_required_transfer(struct sim_world *w, unsigned g)
 {
     struct sim_together *t = &w->together;
     const struct sim_replica *r = sim_leader(w, g);
+    enum kl_fit fit;
 
     if (r == NULL || r->group_id == 0 || r->node->fitness == NULL || !r->live.exhausted) {
         return;
     }
+    fit = fitness_seen_by(r->node, r->node->id);
     if (t->without_view[g] != 0 && t->without_view[g] != r->node->id &&
-        ((t->successors[g] | fit_nodes(w)) >> r->node->id & 1) != 0) {
-        t->without_view[g] = t->successors[g] = 0;
+        (fit == KL_FIT || (t->successors[g] >> r->node->id & 1) != 0)) {
+        t->without_view[g] = 0;
         t->elections++;
         if (r->disk.full) { /* The successor serves only after the logs have taken an entry. */
             t->since_us = w->now_us;
             t->served_us = 0;
         }
-    } else if (own_fitness(r->node) == KL_FIT_NO_VIEW) {
+    } else if (fit == KL_FIT_NO_VIEW) {
         t->without_view[g] = r->node->id;
-        t->successors[g] |= fit_nodes(w);
+    }
+    if (r->group->step == KL_STEP_IDLE) {
+        t->successors[g] = fit_nodes(r->node);
     }
 }
 

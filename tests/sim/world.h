@@ -261,7 +261,7 @@ struct sim_together {
     uint64_t elections; /* The elections before the episode, plus its required transfers. */
     uint64_t read_us[SIM_GROUPS_MAX];      /* the last linearizable read that succeeded */
     uint64_t without_view[SIM_GROUPS_MAX]; /* the leader that lost its view, or 0 */
-    unsigned successors[SIM_GROUPS_MAX];   /* a bit for each node that has been fit since then */
+    unsigned successors[SIM_GROUPS_MAX];   /* a bit for each node fit before its transfer */
 };
 
 /* cuts.c */
