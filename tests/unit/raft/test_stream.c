@@ -96,6 +96,7 @@ struct cutter {
     uint64_t id;
     unsigned offers;
     uint64_t acked;
+    Kluis__Peer__Message__BodyCase last; /* the type of the last message */
 };
 
 static bool watch_stream(struct lab *lab, unsigned from, unsigned to, enum kl_lane lane,
@@ -109,6 +110,7 @@ static bool watch_stream(struct lab *lab, unsigned from, unsigned to, enum kl_la
     (void)to;
     (void)lane;
     CHECK_OK(kl_message_unpack(kl_buf_bytes(message), &m));
+    c->last = m->body_case;
     switch (m->body_case) {
     case KLUIS__PEER__MESSAGE__BODY_STREAM_OFFER:
         c->offers += m->stream_offer->stream_id != c->id;
@@ -147,56 +149,59 @@ static bool watch_stream(struct lab *lab, unsigned from, unsigned to, enum kl_la
 
 /* What node 3 receives during a transfer whose chunks never arrive. */
 struct stalled {
-    uint64_t stream_id, heartbeat_us, longest_gap_us;
-    unsigned streams;
+    struct cutter seen;
+    uint64_t heartbeat_us, longest_gap_us;
 };
 
 static bool stall_stream(struct lab *lab, unsigned from, unsigned to, enum kl_lane lane,
                          struct kl_buf *message)
 {
     struct stalled *s = lab->filter_arg;
-    Kluis__Peer__Message *m = NULL;
-    bool pass;
+    const unsigned chunks = s->seen.chunks;
 
-    (void)from;
-    (void)lane;
-    CHECK_OK(kl_message_unpack(kl_buf_bytes(message), &m));
-    if (m->body_case == KLUIS__PEER__MESSAGE__BODY_STREAM_OFFER) {
-        s->streams += m->stream_offer->stream_id != s->stream_id;
-        s->stream_id = m->stream_offer->stream_id;
-    } else if (m->body_case == KLUIS__PEER__MESSAGE__BODY_APPEND_ENTRIES && to == 3) {
-        if (lab_now_us(lab) - s->heartbeat_us > s->longest_gap_us) {
-            s->longest_gap_us = lab_now_us(lab) - s->heartbeat_us;
-        }
+    CHECK(watch_stream(lab, from, to, lane, message));
+    if (to == 3 && s->seen.last == KLUIS__PEER__MESSAGE__BODY_APPEND_ENTRIES) {
+        const uint64_t gap_us = lab_now_us(lab) - s->heartbeat_us;
+
+        s->longest_gap_us = gap_us > s->longest_gap_us ? gap_us : s->longest_gap_us;
         s->heartbeat_us = lab_now_us(lab);
     }
-    pass = m->body_case != KLUIS__PEER__MESSAGE__BODY_STREAM_CHUNK;
-    kl_message_unpacked_free(m);
-    return pass;
+    return s->seen.chunks == chunks;
 }
 
 /* Runs a transfer whose receiver the leader needs for a majority. A few replies are lost, and the
  * transfer outlasts libraft's timeout. */
-static struct stalled transfer_to_a_needed_voter(void)
+static struct stalled transfer_to_a_needed_voter(unsigned workarounds_off)
 {
     struct lab *lab = behind();
-    const unsigned leader = lab_leader(lab);
-    struct stalled s = {.heartbeat_us = lab_now_us(lab)};
+    const unsigned former = lab_leader(lab);
+    const unsigned leader = former == 1 ? 2 : 1;
+    struct stalled s = {0};
+    unsigned n = 8000;
 
+    /* The fault needs a stream that starts after the receiver has returned. The first leader may
+     * have started one before it noticed the isolation. */
+    CHECK_OK(lab_transfer(lab, former, leader));
+    lab_leave_behind(lab, 3, &n);
+    CHECK(!kl_stream_sending(lab->nodes[leader].group));
+    lab->nodes[leader].group->io_wrapper.workarounds &= ~workarounds_off;
+    s.heartbeat_us = lab_now_us(lab);
     lab->delay_ms = 5;
     lab->filter = stall_stream;
     lab->filter_arg = &s;
     lab_isolate(lab, 3, false);
     lab_run_ms(lab, LAB_ELECTION_MS);
-    lab_node_stop(lab, leader == 1 ? 2 : 1);
+    lab_node_stop(lab, former);
     lab->cut[3][leader] = true;
     lab_run_ms(lab, 3 * LAB_TICK_MS);
     lab->cut[3][leader] = false;
     lab_run_ms(lab, KL_INSTALL_TIMEOUT_MS + 3 * LAB_ELECTION_MS);
     lab->filter = NULL;
-    lab_fill(lab, 10000, 1, 100);
-    lab_converge(lab);
-    CHECK(lab_has_vault(lab, 3, 0));
+    if (workarounds_off == 0) {
+        lab_fill(lab, 10000, 1, 100);
+        lab_converge(lab);
+        CHECK(lab_has_vault(lab, 3, 0));
+    }
     lab_free(lab);
     return s;
 }
@@ -205,10 +210,12 @@ static struct stalled transfer_to_a_needed_voter(void)
 TEST(stream, n29_heartbeats_continue_during_a_long_transfer)
 {
     const uint64_t silence_us = LAB_ELECTION_MS * UINT64_C(1000) * 2 / 3;
-    const struct stalled s = transfer_to_a_needed_voter();
+    const struct stalled with = transfer_to_a_needed_voter(0);
+    const struct stalled without = transfer_to_a_needed_voter(KL_WORKAROUND_HEARTBEAT);
 
-    CHECK(s.longest_gap_us < silence_us);
-    CHECK_EQ(s.streams, 1);
+    CHECK(with.longest_gap_us < silence_us);
+    CHECK_EQ(with.seen.offers, 1);
+    CHECK(without.longest_gap_us >= silence_us);
 }
 
 /* Chunks that are lost are asked for again from the last one that was written. */
