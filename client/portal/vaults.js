@@ -98,7 +98,7 @@ export async function vaultsPage() {
     heading('h1', 'Vaults', button('Create vault', askToCreate, { tone: 'primary' }), button('Open by name', openByName)),
     await listing({
       label: 'Vaults',
-      pages: inAllSubscriptions('/resources'),
+      pages: inAllSubscriptions('/resources?$expand=changedTime'),
       words: (vault) => [vault.name, vault.location, groupOf(vault)].join(' '),
       tags: (vault) => vault.tags,
       empty: `There are no vaults that you have permission to view.${hasRole ? '' : `\n${askForRole('Reader', '/')}`}`,
@@ -107,6 +107,7 @@ export async function vaultsPage() {
         'Home region': (vault) => vault.location,
         'Resource group': groupOf,
         Tags: (vault) => tagList(vault.tags),
+        Updated: (vault) => time(vault.changedTime),
       },
     }),
   ];

@@ -113,6 +113,10 @@ class Journeys:
         fields = {"Name": self.spare, "Home region": "east", "Access by": "Access policies, with one for me"}
         submit(b, "Create vault", fields, "Create", "90 days", "Purge protection\nOff")
         b.click("Vaults")
+        b.sees(self.vault, self.spare)
+        dates = b.evaluate("[...document.querySelectorAll('[data-title=Updated] time')].map((t) => t.dateTime)")
+        changed = kluis(f"vault show --name {self.vault}")["systemData"]["lastModifiedAt"]
+        assert changed[:19] in [date[:19] for date in dates]
         b.look("vaults")
         # This backup will fail, because the nodes have no backup_dir. A later journey looks at it.
         kluis(f"vault schedule-backup --name {self.vault} --every 36h --keep 14")

@@ -265,6 +265,23 @@ struct shown {
     struct kl_arm_heard failed;
 };
 
+/* Returns an entry of a resource list. It has only the dates that $expand asks for. */
+static json_t *listed_resource(struct kl_exchange *x, const Kluis__V1__Vault *vault)
+{
+    const char *expand = kl_gate_query(x, "$expand");
+    json_t *out = kl_arm_vault_resource(x, vault);
+
+    if (strstr(expand, "createdTime") != NULL) {
+        (void)json_object_set_new(out, "createdTime",
+                                  json_string(kl_arm_time(x, vault->created_ms)));
+    }
+    if (strstr(expand, "changedTime") != NULL) {
+        (void)json_object_set_new(out, "changedTime",
+                                  json_string(kl_arm_time(x, vault->updated_ms)));
+    }
+    return out;
+}
+
 static bool show(struct kl_exchange *x, const Kluis__V1__Vault *vault, void *arg)
 {
     struct shown *s = arg;
@@ -277,7 +294,7 @@ static bool show(struct kl_exchange *x, const Kluis__V1__Vault *vault, void *arg
         return false;
     }
     if (!s->whole) {
-        (void)json_array_append_new(s->values, kl_arm_vault_resource(x, vault));
+        (void)json_array_append_new(s->values, listed_resource(x, vault));
         return true;
     }
     policies = kl_arm_policies(x, vault->name, &s->failed);

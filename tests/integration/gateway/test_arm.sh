@@ -163,9 +163,13 @@ gives kvb '.value[].name' GET "$G/resources?$filter%20and%20name%20eq%20'kvb'"
 gives 0 '.value | length' GET "$S/resources?\$filter=resourceType%20eq%20'Microsoft.Compute/disks'"
 refuses '400 InvalidFilterInQueryString' colour GET "$S/resources?\$filter=colour%20eq%20'red'"
 refuses '400 InvalidFilterInQueryString' name GET "$S/resources?\$filter=name%20eq%20'kva"
-next="$S/resources?\$top=1&$filter" seen=
+gives 'null null' '.value[0] | "\(.createdTime) \(.changedTime)"' GET "$S/resources"
+ask GET "$V/kva"
+dates=$(get '.systemData | "\(.createdAt) \(.lastModifiedAt)"')
+gives "$dates" '.value[0] | "\(.createdTime) \(.changedTime)"' GET "$S/resources?\$expand=createdTime%2CchangedTime"
+next="$S/resources?\$top=1&\$expand=changedTime&$filter" seen=
 while [ -n "$next" ]; do
-    ask GET "$next"
+    gives true 'all(.value[]; has("changedTime"))' GET "$next"
     seen+=" $(get '[.value[].name] | join(",")')"
     next=$(get '.nextLink // "" | sub("https://[^/]*"; "")')
     next=${next/api-version=$api&/}
