@@ -160,6 +160,9 @@ static void homecoming(struct sim_world *w)
         describe(w, "leadership does not come home");
         return;
     }
+    if (w->options.sabotage == SIM_SABOTAGE_RESTLESS && sim_leader(w, 0) != NULL) {
+        sim_hand_over(w, sim_leader(w, 0), 0);
+    }
     until_us = w->now_us + 3 * wait_us;
     do {
         sim_world_run(w, until_us, astray);

@@ -216,6 +216,11 @@ TEST(sim, finds_astray_leaders)
     CHECK(finds(SIM_SABOTAGE_ASTRAY, "does not come home"));
 }
 
+TEST(sim, finds_needless_transfers)
+{
+    CHECK(finds(SIM_SABOTAGE_RESTLESS, "leaves home for no reason"));
+}
+
 /* Without fitness reports, some set of cut links stops a connected majority from serving. */
 TEST(sim, finds_unfit_leaders)
 {
