@@ -1,5 +1,5 @@
 kluis_library(kl_raft
-  host_uv.c
+  host_uv.c host_uv_store.c
   group/acknowledged.c group/apply.c group/propagation.c group/demand.c group/fitness.c group/fresh.c group/group.c group/lag.c
   group/member.c group/overdue.c group/pin.c group/placement.c group/read.c group/read_index.c group/request_ids.c group/shred.c
   group/assignment_index.c group/reserve.c group/space.c group/stall.c group/status.c group/vault_sizes.c group/write.c

@@ -3,23 +3,20 @@
  * mailboxes: one for peer messages, which are dropped under overload, and one for posted function
  * calls, which are never dropped.
  */
-#include "server/raft/host_uv.h"
+#include "server/raft/host_uv_parts.h"
 
 #include "common/alloc.h"
 #include "common/os/os.h"
 #include "server/raft/libraft/no_transport.h"
 #include "server/raft/log/files.h"
-#include "server/raft/log/logdir.h"
 #include "server/raft/log/offline.h"
 #include "server/raft/log/probe.h"
 #include "server/runtime/log.h"
-#include "server/store/leveldb/reserve.h"
 
 #include <assert.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <pthread.h>
-#include <raft/uv.h>
 #include <sched.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -27,8 +24,6 @@
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
-
-enum { PATH_LEN = 1024 };
 
 /* A queued message from a peer. */
 struct letter {
@@ -52,255 +47,12 @@ struct job {
     struct task *done; /* posted when the work is over */
 };
 
-/* The background job that deletes the old store after a received one has replaced it. */
-struct removal {
-    struct kl_job job; /* must be the first member */
-    struct kl_host_uv *h;
-    bool busy; /* guarded by the lock */
-};
-
 /* A notification that a peer has connected or disconnected. */
 struct peer_news {
     struct kl_host_uv *h;
     uint64_t node;
     bool connected;
 };
-
-struct kl_host_uv {
-    struct kl_host_uv_options options;
-    char dir[PATH_LEN], address[KL_ADDRESS_MAX + 1];
-    pthread_t thread;
-
-    /* Threads for slow work. Each group has its own, so it never waits for another group. libuv's
-     * pool is shared by all groups and is left to libraft, whose appends may need it. */
-    struct kl_pool *pool;
-    struct removal removal;
-
-    uv_loop_t loop;
-    uv_async_t async;
-    uv_prepare_t prepare;
-    uv_idle_t idle;
-    uv_timer_t timer; /* fires at kl_group_due_us() */
-    struct raft_io io;
-    struct raft_uv_transport transport;
-    struct kl_logdir_mark mark;
-    bool io_open, again;
-    struct kl_group_host host;
-    struct kl_group *group;
-
-    struct kl_mailbox letters, tasks;
-    _Atomic size_t letter_bytes;
-    _Atomic bool woken;
-    _Atomic bool running; /* the group accepts messages */
-    /* The loop is closing, so `async` must not be used. `wakers` counts the threads that are. */
-    _Atomic bool deaf;
-    _Atomic unsigned wakers;
-    _Atomic bool retired; /* kl_host_uv_retire() has been called */
-    bool ended;           /* the thread of a retired host has ended; guarded by the lock */
-
-    pthread_mutex_t lock;
-    pthread_cond_t cond;
-    bool started;
-    enum kl_status status; /* the result of starting the group */
-    char err[2048];
-};
-
-/* ---- the store's directories ---- */
-
-static void path_of(const struct kl_host_uv *h, const char *name, char out[PATH_LEN + 32])
-{
-    (void)snprintf(out, PATH_LEN + 32, "%s/%s", h->dir, name);
-}
-
-static bool exists(const char *path)
-{
-    struct stat st;
-
-    return stat(path, &st) == 0;
-}
-
-static enum kl_status dir_make(const char *path)
-{
-    return mkdir(path, 0700) == 0 || errno == EEXIST ? KL_OK
-           : errno == ENOSPC                         ? KL_NO_SPACE
-                                                     : KL_IO;
-}
-
-static enum kl_status dir_sync(const char *path)
-{
-    return kl_os_sync_dir(path) ? KL_OK : KL_IO;
-}
-
-static void old_remove(struct kl_job *job)
-{
-    struct removal *r = (struct removal *)job;
-    char old[PATH_LEN + 32];
-    enum kl_status st;
-
-    path_of(r->h, "state.old", old);
-    st = kl_kv_leveldb_destroy(old);
-    if (st != KL_OK) {
-        kl_log(KL_LOG_WARN, "raft",
-               "could not remove the old store after replacing it path=%s status=%s", old,
-               kl_status_name(st));
-    }
-    (void)pthread_mutex_lock(&r->h->lock);
-    r->busy = false;
-    (void)pthread_cond_broadcast(&r->h->cond);
-    (void)pthread_mutex_unlock(&r->h->lock);
-}
-
-/* Removes state.old in the background, because it has many files and the group must keep
- * running. Its reserve is freed first, because the adopted store needs that space to open. */
-static void old_remove_soon(struct kl_host_uv *h)
-{
-    char old[PATH_LEN + 32];
-    bool busy;
-
-    path_of(h, "state.old", old);
-    kl_kv_leveldb_drop_reserve(old);
-    (void)pthread_mutex_lock(&h->lock);
-    busy = h->removal.busy;
-    h->removal.busy = true;
-    (void)pthread_mutex_unlock(&h->lock);
-    if (!busy && kl_pool_submit(h->pool, &h->removal.job) != KL_OK) {
-        old_remove(&h->removal.job);
-    }
-}
-
-/* Waits for the removal of state.old. On KL_OK that directory no longer exists. */
-static enum kl_status old_wait(struct kl_host_uv *h)
-{
-    char old[PATH_LEN + 32];
-
-    (void)pthread_mutex_lock(&h->lock);
-    while (h->removal.busy) {
-        (void)pthread_cond_wait(&h->cond, &h->lock);
-    }
-    (void)pthread_mutex_unlock(&h->lock);
-    path_of(h, "state.old", old);
-    return exists(old) ? kl_kv_leveldb_destroy(old) : KL_OK;
-}
-
-/*
- * Recovers from a crash during store_adopt(), which renames state to state.old, renames staged to
- * state, and removes state.old. A crash can leave state.old without state. In that case the old
- * store is put back, and the staged one is adopted again later.
- */
-static enum kl_status state_recover(struct kl_host_uv *h)
-{
-    char live[PATH_LEN + 32];
-    char old[PATH_LEN + 32];
-
-    path_of(h, "state", live);
-    path_of(h, "state.old", old);
-    if (!exists(old)) {
-        return KL_OK;
-    }
-    if (exists(live)) {
-        old_remove_soon(h);
-        return KL_OK;
-    }
-    return rename(old, live) == 0 ? dir_sync(h->dir) : KL_IO;
-}
-
-static void store_fault(void *ctx, enum kl_status status, const char *why)
-{
-    struct kl_host_uv *h = ctx;
-
-    h->options.damaged(h->options.ctx, h->options.group, status, why);
-}
-
-static uint64_t store_now_us(void)
-{
-    return kl_real_clock.mono_us(kl_real_clock.ctx);
-}
-
-static enum kl_status store_open(void *ctx, struct kl_group *group, bool staged, struct kl_kv **out)
-{
-    struct kl_host_uv *h = ctx;
-    char path[PATH_LEN + 32];
-    char err[256] = "";
-    enum kl_status st = KL_OK;
-
-    (void)group;
-    if (!staged) {
-        st = state_recover(h);
-    }
-    path_of(h, staged ? "staged" : "state", path);
-    if (st == KL_OK) {
-        st = staged ? kl_kv_leveldb_open_staged(path, h->options.cache_bytes, out, err, sizeof err)
-                    : kl_kv_leveldb_open(path, h->options.cache_bytes, out, err, sizeof err);
-    }
-    if (st != KL_OK) {
-        kl_log(KL_LOG_ERROR, "raft", "could not open the store group=%u path=%s reason=\"%s\"",
-               (unsigned)h->options.group, path, err);
-        return st;
-    }
-    if (err[0] != 0) {
-        kl_log(KL_LOG_WARN, "raft",
-               "repaired the store while opening it group=%u path=%s what=\"%s\"",
-               (unsigned)h->options.group, path, err);
-    }
-    (*out)->clock = store_now_us;
-    if (!staged && h->options.damaged != NULL) {
-        (*out)->fault_ctx = h;
-        (*out)->fault = store_fault;
-    }
-    return st;
-}
-
-static enum kl_status store_adopt(void *ctx, struct kl_group *group)
-{
-    struct kl_host_uv *h = ctx;
-    char live[PATH_LEN + 32];
-    char old[PATH_LEN + 32];
-    char staged[PATH_LEN + 32];
-    enum kl_status st = old_wait(h); /* waits only if the previous adoption was very recent */
-
-    (void)group;
-    if (st != KL_OK) {
-        return st;
-    }
-    path_of(h, "state", live);
-    path_of(h, "state.old", old);
-    path_of(h, "staged", staged);
-    if ((exists(live) && rename(live, old) != 0) || rename(staged, live) != 0 ||
-        dir_sync(h->dir) != KL_OK) {
-        return KL_IO;
-    }
-    old_remove_soon(h);
-    return KL_OK;
-}
-
-static bool store_removing(void *ctx, struct kl_group *group)
-{
-    struct kl_host_uv *h = ctx;
-    bool busy;
-
-    (void)group;
-    (void)pthread_mutex_lock(&h->lock);
-    busy = h->removal.busy;
-    (void)pthread_mutex_unlock(&h->lock);
-    return busy;
-}
-
-static enum kl_status store_drop_staged(void *ctx, struct kl_group *group)
-{
-    struct kl_host_uv *h = ctx;
-    char path[PATH_LEN + 32];
-
-    (void)group;
-    path_of(h, "staged", path);
-    return kl_kv_leveldb_destroy(path);
-}
-
-static bool store_on_reserve(void *ctx, struct kl_group *group, struct kl_kv *kv, bool needed)
-{
-    (void)ctx;
-    (void)group;
-    return kl_kv_leveldb_on_reserve(kv, needed);
-}
 
 /* ---- callbacks of struct kl_group_host ---- */
 
@@ -577,6 +329,13 @@ static void stop(void *arg)
     }
 }
 
+static enum kl_status dir_make(const char *path)
+{
+    return mkdir(path, 0700) == 0 || errno == EEXIST ? KL_OK
+           : errno == ENOSPC                         ? KL_NO_SPACE
+                                                     : KL_IO;
+}
+
 static enum kl_status log_open(struct kl_host_uv *h)
 {
     char path[PATH_LEN + 32];
@@ -632,15 +391,10 @@ static enum kl_status group_start(struct kl_host_uv *h)
         .probe_disk = kl_log_probe_disk,
         .archived = kl_archive_progress_load(h->dir),
         .save_archived = kl_archive_progress_save,
-        .store_open = store_open,
-        .store_adopt = store_adopt,
-        .store_drop_staged = store_drop_staged,
-        .store_removing = store_removing,
-        .store_on_reserve = store_on_reserve,
-        .store_release_reserve = kl_kv_leveldb_release_reserve,
     };
     enum kl_status st;
 
+    kl_host_uv_store_init(h, &o);
     kl_offline_tidy(h->dir);
     st = log_open(h);
     if (st == KL_OK) {
@@ -777,7 +531,6 @@ enum kl_status kl_host_uv_start(const struct kl_host_uv_options *options, struct
     }
     h->options = *options;
     h->mark.fd = -1;
-    h->removal = (struct removal){.job.run = old_remove, .h = h};
     (void)snprintf(h->dir, sizeof h->dir, "%s", options->dir);
     (void)snprintf(h->address, sizeof h->address, "%s", options->address);
     h->host = (struct kl_group_host){
