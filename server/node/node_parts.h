@@ -103,6 +103,7 @@ struct kl_node {
     atomic_bool peers_open;
     struct kl_node_clock *clock;
     struct kl_fitness *fitness;
+    _Atomic uint64_t last_chunk_us; /* shared by the groups; see kl_group_options */
     struct kl_watchdog *watchdog;
     struct kl_pool *pool;
     struct kl_audit *audit;

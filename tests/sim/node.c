@@ -331,6 +331,7 @@ void sim_replica_open(struct sim_replica *r, unsigned voters)
         .distance = distance,
         .distance_ctx = n,
         .fitness = n->fitness,
+        .last_chunk_us = &n->last_chunk_us,
         .failback_after_ms = w->plan.failback_ms,
         .log_keep_bytes = w->plan.log_keep_bytes,
         .shred_within_ms = w->plan.shred_ms,
@@ -373,6 +374,7 @@ void sim_replica_open(struct sim_replica *r, unsigned voters)
 static void start_inside(struct sim_world *w, struct sim_node *n)
 {
     sim_clock_start(n);
+    atomic_store(&n->last_chunk_us, 0);
     sim_fitness_start(n);
     if (w->plan.topology) {
         sim_tasks_start(n);

@@ -150,6 +150,7 @@ struct sim_node {
     uint64_t time_error_ms; /* The largest possible error of this node's cluster time. */
     struct kl_clock agreed; /* The cluster time as this node sees it. */
     struct kl_entropy entropy;
+    _Atomic uint64_t last_chunk_us;
     struct kl_fitness *fitness; /* NULL if the run has no fitness reports. */
     struct sim_replica replicas[SIM_GROUPS_MAX];
 };
@@ -204,7 +205,7 @@ enum sim_sabotage {
     SIM_SABOTAGE_ASTRAY,     /* nodes in the paired region act as home nodes */
     SIM_SABOTAGE_COPY,       /* a crash rolls the disk back to a recent copy */
     SIM_SABOTAGE_HASTY,      /* the propagation barrier assumes too short a lease */
-    SIM_SABOTAGE_RESTLESS,   /* leaders step down during a fault on all nodes */
+    SIM_SABOTAGE_RESTLESS,   /* leaders hand over without a reason */
     SIM_SABOTAGE_NO_FITNESS, /* leaders are placed without fitness reports */
     SIM_SABOTAGE_NO_WAIT,    /* a follower reads before it has waited for the read index */
     /* The others apply to runs with plan.topology. */

@@ -84,6 +84,9 @@ struct kl_group_options {
     void *distance_ctx;
     /* The node's table of fitness reports (fitness.h), borrowed. If NULL, all nodes are fit. */
     struct kl_fitness *fitness;
+    /* The monotonic time at which any group of this node last received a chunk of a state stream.
+     * It is borrowed, and the groups update it. If NULL, the group knows only of its own chunks. */
+    _Atomic uint64_t *last_chunk_us;
     /* How long a home node must be healthy before leadership returns to it; 0 = 30 s. */
     unsigned failback_after_ms;
     /* The most log that is kept behind a snapshot for members that lag; 0 = 32 MiB. */

@@ -69,6 +69,23 @@ static void ask(struct kl_stream_in *s)
     kl_group_send(s->g, s->from, KL_LANE_BULK, &m);
 }
 
+/*
+ * Returns how long the stream has been silent. The groups share the bulk connection, so its chunks
+ * may be queued behind those of other streams, and a request would only repeat them. Those chunks
+ * therefore end a silence too, until the longest backoff has passed.
+ */
+static uint64_t silence_us(const struct kl_stream_in *s, uint64_t now)
+{
+    const uint64_t longest_us = (uint64_t)KL_STREAM_RETRY_MS * 1000 << RETRY_DOUBLINGS_MAX;
+    _Atomic uint64_t *shared = s->g->options.last_chunk_us;
+    const uint64_t chunk_us = shared == NULL ? 0 : atomic_load(shared);
+
+    if (chunk_us <= s->active_us || now - s->active_us > longest_us) {
+        return now - s->active_us;
+    }
+    return now > chunk_us ? now - chunk_us : 0;
+}
+
 static void acknowledge(struct kl_group *g, uint64_t to, uint64_t id, uint64_t seq, bool done,
                         bool failed)
 {
@@ -273,7 +290,7 @@ void kl_stream_on_offer(struct kl_group *g, uint64_t from, const Kluis__Peer__St
         s->heard_us = kl_group_now_us(g);
         /* An offer queues behind the chunks, so after a silence it shows that they were lost. */
         if (s->state == IN_RECEIVING && !s->working &&
-            s->heard_us - s->active_us > (uint64_t)KL_STREAM_RETRY_MS * 1000 / 2) {
+            silence_us(s, s->heard_us) > (uint64_t)KL_STREAM_RETRY_MS * 1000 / 2) {
             ask(s);
         } else {
             acknowledge(g, from, s->id, s->seq, s->state == IN_WHOLE, false);
@@ -450,6 +467,9 @@ bool kl_stream_on_chunk(struct kl_group *g, uint64_t from, Kluis__Peer__Message 
     uint64_t expected;
     struct chunk *c;
 
+    if (g->options.last_chunk_us != NULL) {
+        atomic_store(g->options.last_chunk_us, kl_group_now_us(g));
+    }
     if (s == NULL || s->aborted || s->from != from || s->id != in->stream_id ||
         s->state != IN_RECEIVING) {
         return false;
@@ -502,7 +522,7 @@ void kl_stream_recv_step(struct kl_group *g)
     } else if (s->state == IN_RECEIVING && now - s->heard_us > (uint64_t)KL_STREAM_KEEP_MS * 1000) {
         in_fail(s, KL_TIMEOUT);
     } else if (s->state == IN_RECEIVING &&
-               now - s->active_us > ((uint64_t)KL_STREAM_RETRY_MS * 1000 << s->retries)) {
+               silence_us(s, now) > ((uint64_t)KL_STREAM_RETRY_MS * 1000 << s->retries)) {
         /* The link may only be slow, and each request adds a whole window to its queue. */
         s->retries += s->retries < RETRY_DOUBLINGS_MAX;
         ask(s);

@@ -179,8 +179,8 @@ static struct stalled transfer_to_a_needed_voter(unsigned workarounds_off)
     struct stalled s = {0};
     unsigned n = 8000;
 
-    /* The fault needs a stream that starts after the receiver has returned. The first leader may
-     * have started one before it noticed the isolation. */
+    /* The first leader may have started a stream before it noticed the isolation. libraft then only
+     * probes the receiver and never repeats InstallSnapshot, so the test needs a new leader. */
     CHECK_OK(lab_transfer(lab, former, leader));
     lab_leave_behind(lab, 3, &n);
     CHECK(!kl_stream_sending(lab->nodes[leader].group));
@@ -355,6 +355,46 @@ static bool cut_and_written(struct lab *lab, void *arg)
 
     (void)lab;
     return c->cutting && c->acked == c->cut_at - 1;
+}
+
+/* Runs the lab while node 3 receives chunks that do not belong to its stream. */
+static void run_beside_another_stream(struct lab *lab, unsigned ms)
+{
+    const unsigned leader = lab_leader(lab);
+    Kluis__Peer__Message m = KLUIS__PEER__MESSAGE__INIT;
+    Kluis__Peer__StreamChunk chunk = KLUIS__PEER__STREAM_CHUNK__INIT;
+    struct kl_buf packed = KL_BUF(KL_PEER_MESSAGE_MAX);
+
+    m.body_case = KLUIS__PEER__MESSAGE__BODY_STREAM_CHUNK;
+    m.stream_chunk = &chunk;
+    CHECK_OK(kl_message_pack(&m, &packed));
+    for (unsigned i = 0; i < ms / LAB_TICK_MS; i++) {
+        kl_group_receive(lab->nodes[3].group, leader, kl_buf_bytes(&packed));
+        lab_run_ms(lab, LAB_TICK_MS);
+    }
+    kl_buf_wipe(&packed);
+}
+
+/* The missing chunks may be queued behind another stream, so only a long wait causes a request. */
+TEST(stream, waits_behind_another_stream)
+{
+    struct lab *lab = behind();
+    struct cutter c = {.cut_at = 4};
+    unsigned requests;
+
+    lab->filter = watch_stream;
+    lab->filter_arg = &c;
+    lab_isolate(lab, 3, false);
+    CHECK(lab_run_until(lab, cut_and_written, &c, 10000));
+    requests = c.requests;
+    run_beside_another_stream(lab, 5 * KL_STREAM_RETRY_MS / 2);
+    CHECK_EQ(c.requests, requests);
+    lab->skew_us[3] += 16 * KL_STREAM_RETRY_MS * UINT64_C(1000);
+    run_beside_another_stream(lab, 10 * LAB_TICK_MS);
+    CHECK_EQ(c.requests, requests + 1);
+    rejoin(lab);
+    CHECK_EQ(c.offers, 1);
+    lab_free(lab);
 }
 
 /* A connection that breaks in the middle and comes back does not start from the beginning. */
