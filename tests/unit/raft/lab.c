@@ -502,7 +502,6 @@ enum kl_status lab_node_start(struct lab *lab, unsigned id, unsigned voters)
         .dir = n->dir,
         .election_timeout_ms = LAB_ELECTION_MS,
         .tick_ms = n->tick_ms != 0 ? n->tick_ms : LAB_TICK_MS,
-        .last_chunk_us = &n->last_chunk_us,
         .log_keep_bytes = n->keep_bytes,
         .shred_within_ms = lab->shred_ms,
         .distance = distance_of,

@@ -36,7 +36,6 @@ struct lab_node {
     bool no_time;                         /* the node does not know the cluster time */
     unsigned tick_ms;                     /* 0 = LAB_TICK_MS */
     size_t keep_bytes;                    /* log_keep_bytes; 0 = default */
-    _Atomic uint64_t last_chunk_us;       /* as in kl_group_options */
     unsigned workarounds_off;             /* libraft workarounds to disable at startup */
     /* Make opening or adopting the staged store fail for lack of space. */
     bool no_staged, no_adopting;

@@ -380,8 +380,10 @@ TEST(stream, waits_behind_another_stream)
 {
     struct lab *lab = behind();
     struct cutter c = {.cut_at = 4};
+    _Atomic uint64_t last_chunk_us = 0;
     unsigned requests;
 
+    lab->nodes[3].group->options.last_chunk_us = &last_chunk_us;
     lab->filter = watch_stream;
     lab->filter_arg = &c;
     lab_isolate(lab, 3, false);
