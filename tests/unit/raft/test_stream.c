@@ -95,6 +95,10 @@ struct cutter {
     bool deaf; /* also drop stream requests while chunks are dropped */
     uint64_t id;
     unsigned offers;
+    /* The streams that carried chunks. After an installation, libraft may ask for one more
+     * snapshot, but the receiver declines that offer. */
+    unsigned streams;
+    uint64_t chunk_stream_id;
     uint64_t acked;
     Kluis__Peer__Message__BodyCase last; /* the type of the last message */
 };
@@ -127,6 +131,8 @@ static bool watch_stream(struct lab *lab, unsigned from, unsigned to, enum kl_la
         break;
     case KLUIS__PEER__MESSAGE__BODY_STREAM_CHUNK:
         c->chunks++;
+        c->streams += m->stream_chunk->stream_id != c->chunk_stream_id;
+        c->chunk_stream_id = m->stream_chunk->stream_id;
         if (c->chunks == c->cut_at) {
             c->cutting = true;
         }
@@ -227,7 +233,7 @@ TEST(stream, resumed)
     lab->filter = watch_stream;
     lab->filter_arg = &c;
     rejoin(lab);
-    CHECK_EQ(c.offers, 1);
+    CHECK_EQ(c.streams, 1);
     CHECK(c.requests >= 2);
     CHECK_EQ(c.resumed_after, 5);
     CHECK_EQ(lab->nodes[3].group->streams_received, 1);
@@ -259,7 +265,7 @@ TEST(stream, resumed_promptly_after_every_loss)
         CHECK(lab_now_us(lab) - began_us < KL_STREAM_RETRY_MS * UINT64_C(3500));
     }
     rejoin(lab);
-    CHECK_EQ(c.offers, 1);
+    CHECK_EQ(c.streams, 1);
     lab_free(lab);
 }
 
@@ -395,7 +401,7 @@ TEST(stream, waits_behind_another_stream)
     run_beside_another_stream(lab, 10 * LAB_TICK_MS);
     CHECK_EQ(c.requests, requests + 1);
     rejoin(lab);
-    CHECK_EQ(c.offers, 1);
+    CHECK_EQ(c.streams, 1);
     lab_free(lab);
 }
 
@@ -418,7 +424,7 @@ TEST(stream, disconnected)
     CHECK(!c.cutting);
     CHECK_EQ(c.resumed_after, 7);
     rejoin(lab);
-    CHECK_EQ(c.offers, 1);
+    CHECK_EQ(c.streams, 1);
     lab_free(lab);
 }
 
@@ -431,7 +437,7 @@ TEST(stream, digest)
     lab->filter = watch_stream;
     lab->filter_arg = &c;
     rejoin(lab);
-    CHECK_EQ(c.offers, 2);
+    CHECK_EQ(c.streams, 2);
     CHECK_EQ(lab->nodes[3].group->streams_received, 1);
     lab_free(lab);
 }
