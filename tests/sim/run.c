@@ -178,6 +178,13 @@ static void live(struct sim_world *w)
 {
     if (w->plan.topology) {
         sim_world_run(w, w->now_us + w->plan.heal_us, begun);
+        /* Lost messages are a fault too. Each one stalls a move until its call times out, so the
+         * small batches of some seeds cannot keep up with the clients. */
+        if (!w->failed && !begun(w) && w->plan.loss_1000 != 0) {
+            sim_net_weather(w, w->plan.latency_us, w->plan.jitter_us, 0);
+            sim_world_run(w, w->now_us + w->plan.heal_us, begun);
+            sim_net_weather(w, w->plan.latency_us, w->plan.jitter_us, w->plan.loss_1000);
+        }
         if (!w->failed && !begun(w)) {
             (void)sim_regions_idle(w);
             describe(w, "no progress although there were no faults");

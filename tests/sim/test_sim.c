@@ -122,6 +122,15 @@ TEST(sim, a_successor_may_lose_its_view_during_the_transfer)
     CHECK(!out.failed && out.stats.episodes > 0);
 }
 
+/* In this seed, a move cannot keep up with the clients until the network stops losing messages. */
+TEST(sim, a_move_may_be_stalled_by_lost_messages)
+{
+    struct sim_outcome out;
+
+    sim_run_seed(351635208, &(struct sim_options){.topology = true}, &out);
+    CHECK(!out.failed && out.stats.moved > 0);
+}
+
 /* Here the leader distrusts its links for over ten seconds after their repair, and hands over. */
 TEST(sim, a_repaired_link_may_still_move_leadership)
 {
