@@ -265,7 +265,7 @@ struct shown {
     struct kl_arm_heard failed;
 };
 
-/* Returns an entry of a resource list. It has only the dates that $expand asks for. */
+/* Returns an entry of a resource list. It has only the optional members that $expand names. */
 static json_t *listed_resource(struct kl_exchange *x, const Kluis__V1__Vault *vault)
 {
     const char *expand = kl_gate_query(x, "$expand");
@@ -278,6 +278,9 @@ static json_t *listed_resource(struct kl_exchange *x, const Kluis__V1__Vault *va
     if (strstr(expand, "changedTime") != NULL) {
         (void)json_object_set_new(out, "changedTime",
                                   json_string(kl_arm_time(x, vault->updated_ms)));
+    }
+    if (strstr(expand, "provisioningState") != NULL) {
+        (void)json_object_set_new(out, "provisioningState", json_string("Succeeded"));
     }
     return out;
 }

@@ -167,6 +167,7 @@ gives 'null null' '.value[0] | "\(.createdTime) \(.changedTime)"' GET "$S/resour
 ask GET "$V/kva"
 dates=$(get '.systemData | "\(.createdAt) \(.lastModifiedAt)"')
 gives "$dates" '.value[0] | "\(.createdTime) \(.changedTime)"' GET "$S/resources?\$expand=createdTime%2CchangedTime"
+gives Succeeded '.value[0].provisioningState' GET "$S/resources?\$expand=provisioningState"
 next="$S/resources?\$top=1&\$expand=changedTime&$filter" seen=
 while [ -n "$next" ]; do
     gives true 'all(.value[]; has("changedTime"))' GET "$next"
