@@ -349,7 +349,7 @@ struct kl_group_status {
     uint64_t term, leader_id; /* leader_id 0 = unknown */
     uint64_t last_index, commit_index, applied_index, snapshot_index;
     uint64_t applied_ms; /* time of the last applied entry; 0 = none */
-    /* Data purged up to this cluster time has been erased from this replica's log and store files;
+    /* Data purged before this cluster time has been erased from this replica's log and store files;
      * 0 = unknown. A replica with nothing left to shred reports the time up to which its state is
      * current. */
     uint64_t shredded_ms;

@@ -188,7 +188,7 @@ struct kl_shred {
     /* The current round covers all deletions up to entry `upto`, or cluster time upto_ms. */
     uint64_t upto, upto_ms, began_us;
     uint64_t end;     /* last index of the log segments to be removed */
-    uint64_t done_ms; /* data deleted up to this cluster time has been shredded */
+    uint64_t done_ms; /* data deleted before this cluster time has been shredded */
     /* Time of the oldest purge whose records still await collection; UINT64_MAX = none. */
     uint64_t garbage_ms;
     bool garbage_known;

@@ -171,13 +171,14 @@ struct receipt {
     uint64_t at_ms;
 };
 
+/* A receipt covers only earlier times, because several entries can have the same millisecond. */
 static bool has_receipt(struct lab *lab, void *arg)
 {
     const struct receipt *r = arg;
     struct kl_group_status s;
 
     kl_group_status(lab->nodes[r->node].group, &s);
-    return s.shredded_ms >= r->at_ms;
+    return s.shredded_ms > r->at_ms;
 }
 
 static void check_gone(struct lab *lab, unsigned node, uint64_t at_ms, unsigned within_ms)
