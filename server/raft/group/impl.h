@@ -185,7 +185,7 @@ struct kl_shred {
     /* `owed` is the last entry that deleted data not yet shredded (0 = none); since_us is when the
      * oldest such deletion was noted. */
     uint64_t owed, since_us;
-    /* The current round covers all deletions up to entry `upto`, or cluster time upto_ms. */
+    /* The current round covers the deletions up to entry `upto`, or before cluster time upto_ms. */
     uint64_t upto, upto_ms, began_us;
     uint64_t end;     /* last index of the log segments to be removed */
     uint64_t done_ms; /* data deleted before this cluster time has been shredded */

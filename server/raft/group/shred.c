@@ -68,7 +68,7 @@ static enum kl_status take_copies(struct kl_group *g, uint64_t *since_ms)
     return st;
 }
 
-/* Returns the cluster time up to which all purged records have been deleted from the current
+/* Returns the cluster time before which all purged records have been deleted from the current
  * state. */
 static uint64_t removed_until(struct kl_group *g)
 {
