@@ -1,6 +1,6 @@
 /*
- * Implements `kluis vault purge-status`. It asks each node for the time before which all purged data
- * has been erased from its disk.
+ * Implements `kluis vault purge-status`. It asks each node for the time before which all purged
+ * data has been erased from its disk.
  */
 #include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
@@ -75,23 +75,18 @@ static json_t *ask(struct kl_cli *cli, const Kluis__V1__ClusterStatusResponse *f
     return row;
 }
 
-/* The nodes report cluster times, which users compare with their own clock. The status was read
- * between asked_ms and now, so a slow answer does not count as a difference. */
-static void warn_of_clock(struct kl_cli *cli, const Kluis__V1__ClusterStatusResponse *s,
-                          uint64_t asked_ms)
+/* The nodes report cluster times, which users compare with their own clock. If the cluster time is
+ * ahead, they would conclude too early that the data is erased. If it is behind, they only wait
+ * longer, and a correction would be wrong for a purge that preceded the lag. */
+static void warn_if_ahead(struct kl_cli *cli, const Kluis__V1__ClusterStatusResponse *s)
 {
-    const uint64_t cluster_ms = s->clock == NULL ? 0 : s->clock->time_ms;
     const uint64_t now_ms = kl_cli_wall_ms();
-    const uint64_t ahead_ms = cluster_ms > now_ms ? cluster_ms - now_ms : 0;
-    const uint64_t behind_ms = cluster_ms < asked_ms ? asked_ms - cluster_ms : 0;
 
-    if (cluster_ms != 0 && ahead_ms + behind_ms > KL_CLOCK_AGREE_MS) {
+    if (s->clock != NULL && s->clock->time_ms > now_ms + KL_CLOCK_AGREE_MS) {
         (void)kl_cli_complain(cli, KL_CLI_OK,
-                              "the cluster time is %llu s %s this machine's clock; PurgedBefore "
-                              "is a cluster time, so allow for the difference when you compare it "
-                              "with the time of a purge",
-                              (unsigned long long)(ahead_ms + behind_ms + 500) / 1000,
-                              ahead_ms != 0 ? "ahead of" : "behind");
+                              "the cluster time is %llu s ahead of this machine's clock; add that "
+                              "to the time of a purge before you compare it with PurgedBefore",
+                              (unsigned long long)(s->clock->time_ms - now_ms + 500) / 1000);
     }
 }
 
@@ -103,7 +98,6 @@ int kl_cli_purge_status(struct kl_cli *cli)
         {"State", "state"},
         {"PurgedBefore", "purgedBefore"},
     };
-    const uint64_t asked_ms = kl_cli_wall_ms();
     Kluis__V1__ClusterStatusResponse *first = NULL;
     enum kluis_status st = kl_cli_status_best(cli, NULL, &first);
     json_t *rows;
@@ -111,7 +105,7 @@ int kl_cli_purge_status(struct kl_cli *cli)
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
-    warn_of_clock(cli, first, asked_ms);
+    warn_if_ahead(cli, first);
     kl_cli_relay_prefetch_status(cli, first, kl_cli_probe_ms(cli));
     rows = kl_cli_must(json_array());
     for (size_t i = 0; i < first->n_nodes; i++) {

@@ -234,25 +234,24 @@ TEST(shred, nothing_is_left)
 
 /* The reported times are cluster times. A user who compares them with a clock that is behind would
  * believe too early that the data is erased. */
-TEST(shred, status_warns_if_the_cluster_time_differs)
+TEST(shred, status_warns_if_the_cluster_time_is_ahead)
 {
-    static const char *const cases[][2] = {{"+2h", "s ahead of this machine's clock"},
-                                           {"-2m", "s behind this machine's clock"}};
+    static const char *const offsets[] = {"+2h", "-2m"};
     const struct cluster_options options = {.nodes = 1, .fake_clocks = true, .only_files = true};
 
-    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+    for (size_t i = 0; i < sizeof offsets / sizeof offsets[0]; i++) {
         struct cluster *c = cluster_new(&options);
         struct kluis_client *client;
         char out[1024];
 
-        cluster_set_clock(c, 0, cases[i][0]);
+        cluster_set_clock(c, 0, offsets[i]);
         cluster_start(c, 0);
         client = cluster_client(c);
         cluster_make_vault(client, "team");
         CHECK_EQ(
             cluster_cli(c, (const char *const[]){"vault", "purge-status", NULL}, out, sizeof out),
             0);
-        CHECK(strstr(out, cases[i][1]) != NULL);
+        CHECK((strstr(out, "the cluster time is") != NULL) == (offsets[i][0] == '+'));
         kluis_close(client);
         cluster_free(c);
     }
