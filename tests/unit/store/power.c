@@ -380,15 +380,15 @@ struct run {
     atomic_uint durable;
     atomic_uint begun;
     struct cut cuts[CUTS];
-    unsigned n;
+    atomic_uint n; /* the store's background thread makes cuts too */
 };
 
 static void maybe_cut(void *arg)
 {
     struct run *r = arg;
 
-    if (r->n < CUTS && test_random(&r->rng) % r->one_in == 0) {
-        struct cut *c = &r->cuts[r->n++];
+    if (atomic_load(&r->n) < CUTS && test_random(&r->rng) % r->one_in == 0) {
+        struct cut *c = &r->cuts[atomic_fetch_add(&r->n, 1)];
 
         c->dir = test_dir();
         c->durable = atomic_load(&r->durable);
@@ -429,7 +429,7 @@ void power_cuts(const struct power_subject *s)
 
     power_watch(dir, maybe_cut, &r);
     kv = s->open(dir);
-    for (unsigned i = 1; i <= s->batches && r.n < CUTS; i++) {
+    for (unsigned i = 1; i <= s->batches && atomic_load(&r.n) < CUTS; i++) {
         bool sync = test_random(&rng) % 16 == 0;
 
         atomic_store(&r.begun, i);
@@ -444,8 +444,8 @@ void power_cuts(const struct power_subject *s)
     }
     kl_kv_close(kv);
     power_watch(NULL, NULL, NULL);
-    CHECK(r.n > CUTS / 2);
-    for (unsigned i = 0; i < test_rounds(r.n); i++) {
+    CHECK(atomic_load(&r.n) > CUTS / 2);
+    for (unsigned i = 0; i < test_rounds(atomic_load(&r.n)); i++) {
         check_cut(s, &r.cuts[i], i % 2 == 0);
     }
 }

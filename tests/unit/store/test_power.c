@@ -478,7 +478,7 @@ struct late_write {
     unsigned batch;
     unsigned
         cut; /* the power fails 1: after the write returns; 3: when only its own log is synced */
-    unsigned syncs;
+    atomic_uint syncs;
     atomic_bool armed;
 };
 
@@ -495,7 +495,7 @@ static void write_late(void *arg)
     if (strcmp(log, w->log) == 0) {
         return;
     }
-    sync = ++w->syncs;
+    sync = atomic_fetch_add(&w->syncs, 1) + 1;
     if (sync == 1) {
         CHECK_OK(put(w->kv, w->batch, true)); /* re-enters this function at each of its syncs */
     }
@@ -514,7 +514,7 @@ static unsigned cut_late(struct late_write *w)
     last_log(w->dir, w->log);
     atomic_store(&w->armed, true);
     CHECK_OK(kl_kv_compact(w->kv, all, all));
-    CHECK(w->syncs >= w->cut);
+    CHECK(atomic_load(&w->syncs) >= w->cut);
     kl_kv_close(w->kv);
     power_watch(NULL, NULL, NULL);
     w->kv = disk_open(w->left);
