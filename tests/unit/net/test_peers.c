@@ -33,8 +33,8 @@ static void deliver(struct node *from, struct node *to, uint16_t group, enum kl_
         }
     }
     CHECK(node_wait(to, node_has_messages, before + 1));
-    CHECK_EQ(to->message_from, from->id);
-    CHECK_EQ(to->message_group, group);
+    CHECK_SEEN(to, message_from, from->id);
+    CHECK_SEEN(to, message_group, group);
     kl_free(body);
 }
 
