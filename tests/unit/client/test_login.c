@@ -35,12 +35,15 @@ static void give_token(struct fake_call *c, struct issuer *i)
     char token[32];
 
     CHECK(req != NULL);
+    /* The renewal of a closed client can overlap the login of the next client. */
+    (void)pthread_mutex_lock(&c->node->lock);
     (void)snprintf(i->method, sizeof i->method, "%s", c->call->method);
     (void)snprintf(i->client_id, sizeof i->client_id, "%s", req->client_id);
     (void)snprintf(i->secret, sizeof i->secret, "%s", req->secret);
     (void)snprintf(i->password, sizeof i->password, "%s", req->password);
     (void)snprintf(i->foreign, sizeof i->foreign, "%s", req->foreign);
     (void)snprintf(i->assertion, sizeof i->assertion, "%s", req->assertion);
+    (void)pthread_mutex_unlock(&c->node->lock);
     kluis__v1__token_request__free_unpacked(req, NULL);
     (void)snprintf(token, sizeof token, "t%u", ++i->logins);
     if (i->refusal != KL_OK) {
