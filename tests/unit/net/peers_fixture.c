@@ -48,8 +48,9 @@ static void on_message(void *ctx, uint64_t from, uint16_t group, struct kl_bytes
     (void)pthread_mutex_lock(&n->lock);
     n->messages++;
     n->message_bytes += message.len;
-    n->message_from = from;
-    n->message_group = group;
+    if (from == n->awaited.from && group == n->awaited.group && message.len == n->awaited.len) {
+        n->awaited.arrived = true;
+    }
     changed(n);
 }
 

@@ -25,8 +25,13 @@ struct node {
     unsigned ups[NODES + 1], downs[NODES + 1];
     bool up[NODES + 1];
     size_t messages, message_bytes;
-    uint64_t message_from;
-    uint16_t message_group;
+    /* The message that a test waits for. on_message sets `arrived`. */
+    struct awaited_message {
+        uint64_t from;
+        uint16_t group;
+        size_t len;
+        bool arrived;
+    } awaited;
     size_t requests;
     bool mute; /* If true, the node does not answer requests. */
     unsigned refused;

@@ -5,36 +5,27 @@
 
 #include <unistd.h>
 
-/* Resends a message on a channel until it arrives, since the bulk channel may connect later. */
+/* Resends a message on a channel until it arrives with the right sender, group and length, since
+ * the bulk channel may connect later. Copies of an earlier message can still arrive meanwhile. */
 static void deliver(struct node *from, struct node *to, uint16_t group, enum kl_lane lane,
                     size_t len)
 {
     uint8_t *body = kl_calloc(1, len);
-    size_t before;
+    bool arrived = false;
 
     (void)pthread_mutex_lock(&to->lock);
-    before = to->messages;
+    to->awaited = (struct awaited_message){.from = from->id, .group = group, .len = len};
     (void)pthread_mutex_unlock(&to->lock);
-    for (int i = 0; i < 600; i++) {
-        bool arrived;
-
+    for (int i = 0; i < 600 && !arrived; i++) {
         kl_peers_send(from->peers, to->id, group, lane, kl_bytes_of(body, len));
-        for (int j = 0; j < 20; j++) {
-            (void)pthread_mutex_lock(&to->lock);
-            arrived = to->messages > before;
-            (void)pthread_mutex_unlock(&to->lock);
-            if (arrived) {
-                break;
-            }
+        for (int j = 0; j < 20 && !arrived; j++) {
             (void)usleep(5000);
-        }
-        if (arrived) {
-            break;
+            (void)pthread_mutex_lock(&to->lock);
+            arrived = to->awaited.arrived;
+            (void)pthread_mutex_unlock(&to->lock);
         }
     }
-    CHECK(node_wait(to, node_has_messages, before + 1));
-    CHECK_SEEN(to, message_from, from->id);
-    CHECK_SEEN(to, message_group, group);
+    CHECK(arrived);
     kl_free(body);
 }
 
