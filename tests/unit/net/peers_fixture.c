@@ -44,13 +44,18 @@ static void changed(struct node *n)
 static void on_message(void *ctx, uint64_t from, uint16_t group, struct kl_bytes message)
 {
     struct node *n = ctx;
+    bool expected = false;
 
     (void)pthread_mutex_lock(&n->lock);
     n->messages++;
     n->message_bytes += message.len;
-    if (from == n->awaited.from && group == n->awaited.group && message.len == n->awaited.len) {
-        n->awaited.arrived = true;
+    for (struct awaited_message *m = n->awaited; m < n->awaited + n->awaited_n; m++) {
+        if (from == m->from && group == m->group && message.len == m->len) {
+            m->arrived = true;
+            expected = true;
+        }
     }
+    n->unexpected += !expected;
     changed(n);
 }
 

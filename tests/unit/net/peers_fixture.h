@@ -9,7 +9,7 @@
 #include "server/runtime/clock.h"
 #include "tests/unit/net/net_fixture.h"
 
-enum { NODES = 3, RECORD_MAX = 64 };
+enum { NODES = 3, RECORD_MAX = 64, AWAITED_MAX = 4 };
 
 struct node {
     uint64_t id;
@@ -25,13 +25,15 @@ struct node {
     unsigned ups[NODES + 1], downs[NODES + 1];
     bool up[NODES + 1];
     size_t messages, message_bytes;
-    /* The message that a test waits for. on_message sets `arrived`. */
+    /* The messages that a test has waited for, in order. on_message sets `arrived`. */
     struct awaited_message {
         uint64_t from;
         uint16_t group;
         size_t len;
         bool arrived;
-    } awaited;
+    } awaited[AWAITED_MAX];
+    size_t awaited_n;
+    size_t unexpected; /* The number of messages that matched no entry of `awaited`. */
     size_t requests;
     bool mute; /* If true, the node does not answer requests. */
     unsigned refused;

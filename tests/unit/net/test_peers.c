@@ -6,26 +6,31 @@
 #include <unistd.h>
 
 /* Resends a message on a channel until it arrives with the right sender, group and length, since
- * the bulk channel may connect later. Copies of an earlier message can still arrive meanwhile. */
+ * the bulk channel may connect later. Copies of an earlier message can still arrive meanwhile, so
+ * the messages to one node must differ. Any other message fails the test. */
 static void deliver(struct node *from, struct node *to, uint16_t group, enum kl_lane lane,
                     size_t len)
 {
     uint8_t *body = kl_calloc(1, len);
+    struct awaited_message *awaited;
     bool arrived = false;
 
+    CHECK(to->awaited_n < AWAITED_MAX); /* Only this thread changes it. */
     (void)pthread_mutex_lock(&to->lock);
-    to->awaited = (struct awaited_message){.from = from->id, .group = group, .len = len};
+    awaited = &to->awaited[to->awaited_n++];
+    *awaited = (struct awaited_message){.from = from->id, .group = group, .len = len};
     (void)pthread_mutex_unlock(&to->lock);
     for (int i = 0; i < 600 && !arrived; i++) {
         kl_peers_send(from->peers, to->id, group, lane, kl_bytes_of(body, len));
         for (int j = 0; j < 20 && !arrived; j++) {
             (void)usleep(5000);
             (void)pthread_mutex_lock(&to->lock);
-            arrived = to->awaited.arrived;
+            arrived = awaited->arrived;
             (void)pthread_mutex_unlock(&to->lock);
         }
     }
     CHECK(arrived);
+    CHECK_SEEN(to, unexpected, 0);
     kl_free(body);
 }
 
@@ -163,7 +168,7 @@ static void check_second_is_refused(uint8_t uuid)
     node_check_why(&second, "another process holds this node id");
     CHECK(node_wait(&second, node_was_refused, 2)); /* every further attempt is refused too */
     CHECK_SEEN(&second, ups[2], 0);
-    deliver(&n[0], &n[1], 1, KL_LANE_CONTROL, 10);
+    deliver(&n[0], &n[1], 2, KL_LANE_CONTROL, 10);
     CHECK_SEEN(&n[0], refused, 0);
     CHECK_SEEN(&n[0], downs[2], 0);
     CHECK_SEEN(&n[1], downs[1], 0);
@@ -278,7 +283,7 @@ TEST(peers, reconnect)
     kl_peers_reconnect(n[0].peers, 2);
     CHECK(node_wait(&n[0], has_reconnected, 2));
     deliver(&n[0], &n[1], 5, KL_LANE_CONTROL, 100);
-    deliver(&n[0], &n[1], 5, KL_LANE_BULK, 100);
+    deliver(&n[0], &n[1], 6, KL_LANE_BULK, 100);
     stop_all(n, 2);
 }
 
