@@ -1,6 +1,8 @@
 /* Tests the Cluster, Health and Internal RPC services through the dispatcher. */
 #include "tests/unit/rpc/fixtures/fixture.h"
 
+#include <unistd.h>
+
 #define TEXT(s) ((char *)(uintptr_t)(s))
 
 /* Status shows the node, its groups with their members, and the counters. */
@@ -241,6 +243,20 @@ TEST(cluster, add_node)
     fix_free(f);
 }
 
+/* Checks a refused drain or removal, then waits until the node accepts the next one. A call clears
+ * `leaving` only after its reply. */
+static void check_leave(struct fix *f, const char *method, const ProtobufCMessage *request,
+                        enum kl_status st, const char *field, const char *limit)
+{
+    enum { WAIT_MS = 30000 };
+
+    check_call(f, method, request, st, field, limit);
+    for (unsigned ms = 0; atomic_load(&f->nodes[0].leaving); ms++) {
+        CHECK(ms < WAIT_MS);
+        (void)usleep(1000);
+    }
+}
+
 /* Nodes unknown to the metadata group are not marked. A node that is still needed is neither
  * removed nor drained, and the reply gives the reason. */
 TEST(cluster, marks)
@@ -252,25 +268,26 @@ TEST(cluster, marks)
     Kluis__V1__ClusterDrainRequest none = KLUIS__V1__CLUSTER_DRAIN_REQUEST__INIT;
 
     remove.node_id = promote.node_id = 9;
-    check_call(f, "/kluis.v1.Cluster/RemoveNode", &remove.base, KL_NOT_FOUND, "node_id", "no node");
+    check_leave(f, "/kluis.v1.Cluster/RemoveNode", &remove.base, KL_NOT_FOUND, "node_id",
+                "no node");
     check_call(f, "/kluis.v1.Cluster/PromoteNode", &promote.base, KL_NOT_FOUND, "node_id",
                "no node");
     remove.node_id = 2;
-    check_call(f, "/kluis.v1.Cluster/RemoveNode", &remove.base, KL_QUORUM, "node_id",
-               "node 2 is needed");
+    check_leave(f, "/kluis.v1.Cluster/RemoveNode", &remove.base, KL_QUORUM, "node_id",
+                "node 2 is needed");
     remove.node_id = 1; /* the metadata group has no record of it yet */
-    check_call(f, "/kluis.v1.Cluster/RemoveNode", &remove.base, KL_UNAVAILABLE, "node_id",
-               "node 1 has not joined yet");
-    check_call(f, "/kluis.v1.Cluster/Drain", &none.base, KL_INVALID_ARGUMENT, "node_id",
-               "a node or a region");
+    check_leave(f, "/kluis.v1.Cluster/RemoveNode", &remove.base, KL_UNAVAILABLE, "node_id",
+                "node 1 has not joined yet");
+    check_leave(f, "/kluis.v1.Cluster/Drain", &none.base, KL_INVALID_ARGUMENT, "node_id",
+                "a node or a region");
     drain.region = TEXT("south");
-    check_call(f, "/kluis.v1.Cluster/Drain", &drain.base, KL_QUORUM, "region", "node 2");
+    check_leave(f, "/kluis.v1.Cluster/Drain", &drain.base, KL_QUORUM, "region", "node 2");
     drain.node_id = 1;
-    check_call(f, "/kluis.v1.Cluster/Drain", &drain.base, KL_INVALID_ARGUMENT, "node_id",
-               "a node or a region");
+    check_leave(f, "/kluis.v1.Cluster/Drain", &drain.base, KL_INVALID_ARGUMENT, "node_id",
+                "a node or a region");
     drain.node_id = 0;
     drain.region = TEXT("nowhere");
-    check_call(f, "/kluis.v1.Cluster/Drain", &drain.base, KL_NOT_FOUND, "region", "no nodes");
+    check_leave(f, "/kluis.v1.Cluster/Drain", &drain.base, KL_NOT_FOUND, "region", "no nodes");
     fix_free(f);
 }
 
