@@ -69,7 +69,7 @@ static void settle(struct fix *f)
         pass(f, TICK_MS);
         kl_vault_reconciler_tick(reconcilers[0]);
         kl_vault_reconciler_tick(reconcilers[1]);
-        while (fake_store_waiting(f->stores[0]) + fake_store_waiting(f->stores[1]) > 0) {
+        while (fake_store_busy(f->stores[0]) || fake_store_busy(f->stores[1])) {
             (void)sched_yield();
         }
     }
