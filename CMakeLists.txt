@@ -1,7 +1,7 @@
 cmake_minimum_required(VERSION 3.25)
 # The version of the programs, the library, the packages and the image: 0.LEVEL.PATCH, where LEVEL is the feature level.
 # The test tidy_version names the copies to change with it, such as the Helm chart's.
-project(kluis VERSION 0.19.2 LANGUAGES C CXX)
+project(kluis VERSION 0.20.0 LANGUAGES C CXX)
 
 set(CMAKE_C_STANDARD 17)
 set(CMAKE_C_STANDARD_REQUIRED ON)

@@ -95,7 +95,8 @@ enum kl_level {
     KL_LEVEL_17 = 17,
     KL_LEVEL_18 = 18,
     KL_LEVEL_19 = 19,
-    KL_LEVEL_NEWEST = KL_LEVEL_19, /* the newest level that this release supports */
+    KL_LEVEL_20 = 20,
+    KL_LEVEL_NEWEST = KL_LEVEL_20, /* the newest level that this release supports */
 };
 #define KL_LEVEL_UNKNOWN UINT32_MAX
 

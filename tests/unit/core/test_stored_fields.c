@@ -16,7 +16,7 @@
 #define TABLE "tests/unit/core/stored_fields.def"
 
 /* The newest released level, and the number of names up to it. Raise both after a release. */
-enum { RELEASED_LEVEL = KL_LEVEL_18, RELEASED_NAMES = 909 };
+enum { RELEASED_LEVEL = KL_LEVEL_19, RELEASED_NAMES = 909 };
 
 static const struct row {
     uint32_t level;
