@@ -540,8 +540,8 @@
 /* A follower that has been silent for longer than this gets no freshness updates from the
  * leader. */
 #define KL_FRESH_SILENT_US 2000000
-/* How long quorum reads are batched while a round of leadership confirmation is in progress. */
-#define KL_CONFIRM_GAP_US 1000
+/* How long reads are batched while a confirmation round or a read index is in progress. */
+#define KL_ROUND_GAP_US 1000
 /* Safety margin of the leader lease for clock drift and rounding, in percent of the election
  * timeout. */
 #define KL_LEASE_MARGIN_PCT 10

@@ -124,10 +124,10 @@ struct kluis_client;
 /*
  * The consistency of a read. Writes ignore this and are always linearizable.
  *
- *   LINEARIZABLE  The leader serves the read under its lease. The read sees every write that was
- *                 acknowledged before the call began.
- *   QUORUM        The same guarantee without relying on clocks: a majority first confirms the
- *                 leader, which costs a round trip between nodes.
+ *   LINEARIZABLE  The read sees every write that was acknowledged before the call began. A
+ *                 majority first confirms the leader, unless the cluster sets read_leases.
+ *   QUORUM        Like LINEARIZABLE, but a majority always confirms the leader. The read never
+ *                 uses a lease, a cache or an emergency read.
  *   STALE         Any replica serves the read, even without a leader; kluis_last_served() gives
  *                 the maximum age of its data. Replicas older than max_age_ms are skipped. If all
  *                 are, the call ends at its deadline with KLUIS_TOO_OLD.

@@ -52,6 +52,7 @@ static const struct kl_config_key keys[] = {
      30 * KL_DAY_MS},
     {SECTION_CLUSTER, "emergency_reads", KIND_MS, IN(kl_config, emergency_reads_ms), false, 0,
      30 * KL_DAY_MS},
+    {SECTION_CLUSTER, "read_leases", KIND_SWITCH, IN(kl_config, read_leases), false, 0, 0},
     {SECTION_CLUSTER, "rsa1_5", KIND_SWITCH, IN(kl_config, rsa1_5), false, 0, 0},
     {SECTION_CLUSTER, "domain", KIND_DOMAIN, IN(kl_config, hosts.domain), false, 0, 0},
     {SECTION_CLUSTER, "vault_aliases", KIND_HOSTS, ALIASES(KL_FRONT_VAULT), false, 0, 0},

@@ -63,6 +63,7 @@ struct kl_config {
     unsigned shred_within_ms;     /* 10 s..7 days; default 1 h */
     unsigned verify_interval_ms;  /* 1 s..30 days; default 1 day */
     unsigned emergency_reads_ms;  /* 0..30 days; default 0, which means off */
+    bool read_leases;             /* Default reads ask no majority; default no. */
     struct kl_host_names hosts;   /* The keys `domain`, `vault_aliases` and so on. */
     bool adfs_challenge; /* Challenges to the SDKs for Go and Java name the tenant "adfs". */
     /* [this] */

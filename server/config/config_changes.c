@@ -6,11 +6,11 @@
 
 /* The keys that a reload applies without a restart. Principals are reloaded too. */
 static const char *const live_keys[] = {
-    "ca_file",        "cert_file",  "https_cert_file", "https_key_file",
-    "key_file",       "log_level",  "backup_dir",      "backup_command",
-    "log_to",         "log_format", "log_file",        "log_socket",
-    "slow_call",      "seal_file",  "trusted_proxies", "webhook_destinations",
-    "emergency_reads"};
+    "ca_file",         "cert_file",  "https_cert_file", "https_key_file",
+    "key_file",        "log_level",  "backup_dir",      "backup_command",
+    "log_to",          "log_format", "log_file",        "log_socket",
+    "slow_call",       "seal_file",  "trusted_proxies", "webhook_destinations",
+    "emergency_reads", "read_leases"};
 
 struct reporter {
     void (*fn)(void *arg, const char *what, bool live);

@@ -3,7 +3,8 @@
  * the metadata group stores. Each node decides from its own replica, provided that the replica is no older than
  * the view lease. The metadata leader acknowledges a change only when no node can still decide from
  * the earlier state (server/raft/group/propagation.c), so an acknowledged change applies to the
- * next request at every node.
+ * next request at every node. A paused machine overstays its lease, so the dispatcher also has a
+ * majority confirm the replica (server/rpc/confirm.c).
  * Principals and signing keys are cached until the metadata group changes either. A token's
  * signature is verified once; its validity period and permissions are checked for every request.
  * All functions are thread-safe.

@@ -509,6 +509,7 @@ static void configure_dispatch(struct kl_node *node, const struct kl_config *con
 {
     kl_dispatch_set_auth(node->dispatch, auth);
     kl_dispatch_set_slow(node->dispatch, config->slow_call_ms);
+    kl_dispatch_set_read_leases(node->dispatch, config->read_leases);
     /* A changed election timeout applies only after a restart. */
     kl_emergency_configure(node->dispatch, config->emergency_reads_ms,
                            node->config.election_timeout_ms);

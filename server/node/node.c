@@ -123,6 +123,7 @@ static enum kl_status open_service(struct kl_node *node, char *err, size_t err_l
     }
     kl_dispatch_set_auth(node->dispatch, auth);
     kl_dispatch_set_slow(node->dispatch, c->slow_call_ms);
+    kl_dispatch_set_read_leases(node->dispatch, c->read_leases);
     kl_emergency_configure(node->dispatch, c->emergency_reads_ms, c->election_timeout_ms);
     return KL_OK;
 }
@@ -225,6 +226,9 @@ static enum kl_status open_network(struct kl_node *node, enum kl_exit *exit_code
         node->env.calendar = kl_node_clock_calendar(node->clock);
         st = kl_fitness_new(node->view.node_id, node->config.election_timeout_ms, KL_VIEW_LEASE_US,
                             &node->fitness);
+    }
+    if (st == KL_OK) {
+        st = kl_node_open_rounds(node);
     }
     if (st == KL_OK) {
         st = kl_net_new(&node->net);
@@ -451,6 +455,7 @@ static void free_node(struct kl_node *node)
     kl_backups_free(node->backups);
     kl_peers_free(node->peers);
     kl_fitness_free(node->fitness);
+    kl_rounds_free(node->rounds);
     kl_net_free(node->net);
     kl_join_free(node->join);
     kl_later_recovery_free(node->later_recovery);

@@ -25,6 +25,7 @@
 #include "server/node/verifier/verifier.h"
 #include "server/peers/peers.h"
 #include "server/raft/group/fitness.h"
+#include "server/raft/group/rounds.h"
 #include "server/raft/host_uv.h"
 #include "server/rpc/dispatch.h"
 #include "server/rpc/transport/rpc_server.h"
@@ -103,6 +104,7 @@ struct kl_node {
     atomic_bool peers_open;
     struct kl_node_clock *clock;
     struct kl_fitness *fitness;
+    struct kl_rounds *rounds;
     _Atomic uint64_t last_chunk_us; /* shared by the groups; see kl_group_options */
     struct kl_watchdog *watchdog;
     struct kl_pool *pool;
@@ -232,6 +234,8 @@ bool kl_node_cannot_serve(void *ctx);
 /* Returns true if the node with this id is known to be unable to serve: this node itself, or another
  * that has recently said so. Thread-safe. */
 bool kl_node_is_known_unable(struct kl_node *node, uint64_t node_id);
+/* Creates the node's confirmation rounds, before any group is opened. */
+KL_MUST_USE enum kl_status kl_node_open_rounds(struct kl_node *node);
 /* Listens for the other nodes and dials them. */
 KL_MUST_USE enum kl_status kl_node_open_peers(struct kl_node *node, char *err, size_t err_len);
 /* Notifies every open group that a peer has connected or disconnected. */

@@ -268,6 +268,10 @@ static void on_message(void *ctx, uint64_t from, uint16_t group, struct kl_bytes
     if (!is_heard(node, from)) {
         return;
     }
+    if (group == KL_ROUND_FRAMES) {
+        kl_rounds_receive(node->rounds, from, message);
+        return;
+    }
     if (group == KL_NODE_RECOVERY_FRAMES) {
         kl_later_recovery_hear_report(node, from, message);
         return;
@@ -316,6 +320,18 @@ void kl_node_tell_groups(struct kl_node *node, uint64_t id, bool connected)
     }
 }
 
+/* Returns true if the peer's last handshake came from a release that ignores rounds. */
+static bool lacks_rounds(struct kl_node *node, uint64_t id)
+{
+    const int at = kl_node_position(node, id);
+    bool lacks;
+
+    (void)pthread_mutex_lock(&node->peers_lock);
+    lacks = at >= 0 && node->seen[at].facts.level < KL_LEVEL_20;
+    (void)pthread_mutex_unlock(&node->peers_lock);
+    return lacks;
+}
+
 static void on_peer(void *ctx, uint64_t id, bool connected)
 {
     struct kl_node *node = ctx;
@@ -332,7 +348,47 @@ static void on_peer(void *ctx, uint64_t id, bool connected)
         kl_node_clock_connected(node->clock, id);
         atomic_store(&node->seal.peer_is_new, true);
     }
+    kl_rounds_set_without_rounds(node->rounds, id, connected && lacks_rounds(node, id));
     kl_node_tell_groups(node, id, connected);
+}
+
+/* ---- confirmation rounds ---- */
+
+static void send_round(void *ctx, uint64_t to, uint16_t group, struct kl_bytes message)
+{
+    struct kl_node *node = ctx;
+
+    if (atomic_load(&node->peers_open)) {
+        kl_peers_send(node->peers, to, group, KL_LANE_CONTROL, message);
+    }
+}
+
+static bool vouches(void *ctx, uint64_t id, uint16_t group, uint64_t term)
+{
+    struct kl_node *node = ctx;
+    struct kl_host_uv *host = kl_node_host(node, group);
+
+    if (host == NULL) {
+        return false;
+    }
+    return id == node->view.node_id ? kl_replicas_may_confirm(node->replicas, group, term)
+                                    : admitted(node, id, kl_host_uv_group(host));
+}
+
+enum kl_status kl_node_open_rounds(struct kl_node *node)
+{
+    struct kl_rounds_options o = {
+        .node_id = node->view.node_id,
+        .clock = &kl_real_clock,
+        .view_lease_us = KL_VIEW_LEASE_US,
+        .ctx = node,
+        .send = send_round,
+        .vouches = vouches,
+    };
+    const enum kl_status st =
+        kl_real_entropy.fill(kl_real_entropy.ctx, (uint8_t *)&o.first_id, sizeof o.first_id);
+
+    return st == KL_OK ? kl_rounds_new(&o, &node->rounds) : st;
 }
 
 /* ---- when a peer rejects this node ---- */

@@ -3,7 +3,7 @@ kluis_library(kl_raft
   group/acknowledged.c group/apply.c group/propagation.c group/demand.c group/fitness.c group/fresh.c group/group.c group/lag.c
   group/member.c group/overdue.c group/pin.c group/placement.c group/read.c group/read_index.c group/request_ids.c group/shred.c
   group/assignment_index.c group/reserve.c group/space.c group/stall.c group/status.c group/vault_sizes.c group/write.c
-  group/archive.c group/link_trust.c group/tail.c log/archived.c
+  group/archive.c group/link_trust.c group/rounds.c group/tail.c log/archived.c
   libraft/election_timer.c libraft/io_wrapper.c libraft/io_wrapper_receive.c libraft/message.c libraft/no_transport.c
   libraft/workarounds.c
   log/checksum.c log/files.c log/logdir.c log/logdir_mark.c log/offline.c log/probe.c log/segment.c

@@ -387,6 +387,7 @@ static enum kl_status group_start(struct kl_host_uv *h)
         .distance = h->options.distance,
         .distance_ctx = h->options.ctx,
         .fitness = h->options.fitness,
+        .rounds = h->options.rounds,
         .last_chunk_us = h->options.last_chunk_us,
         .tick_ms = KL_RAFT_TICK_MS,
         .probe_disk = kl_log_probe_disk,

@@ -20,6 +20,7 @@ struct kl_host_uv_options {
     unsigned shred_within_ms;                                         /* as in kl_group_options */
     uint8_t (*distance)(void *ctx, uint16_t group, uint64_t node_id); /* as in kl_group_options */
     struct kl_fitness *fitness;                                       /* as in kl_group_options */
+    struct kl_rounds *rounds;                                         /* as in kl_group_options */
     _Atomic uint64_t *last_chunk_us;                                  /* as in kl_group_options */
     size_t cache_bytes;                                               /* LevelDB block cache */
     const struct kl_member *bootstrap; /* voters of a new cluster; NULL = join or restart */

@@ -42,7 +42,7 @@ enum kl_call_state {
     KL_CALL_NEW,         /* It has been admitted, but not decoded yet. */
     KL_CALL_RUNNING,     /* A worker serves it. */
     KL_CALL_NEEDS_SLOT,  /* It waits for a concurrency slot. */
-    KL_CALL_CONFIRMING,  /* It waits until a majority has confirmed the leader; see read.c. */
+    KL_CALL_CONFIRMING,  /* It waits for a majority; see confirm.c. */
     KL_CALL_PROPOSING,   /* It waits until its command has been applied. */
     KL_CALL_REMOTE,      /* It waits for a step on the leader of another group; see remote.c. */
     KL_CALL_OPERATION,   /* It waits for an operation that its handler has started. */
@@ -96,6 +96,16 @@ struct kl_follower_call {
     bool reads;             /* The call's last read relied on that. */
 };
 
+/* What a majority has proved for a call, and what it has yet to prove; see confirm.c. */
+struct kl_proofs {
+    struct kl_group *leads[2]; /* At most the metadata group and the vault's home group. */
+    bool metadata;
+    bool waited;      /* The call has waited for a round. */
+    unsigned missing; /* A mask of enum kl_round_proof for `group`, or 0. */
+    struct kl_group *group;
+    bool by_commit; /* The handler runs without the missing proofs, and is expected to propose. */
+};
+
 /* The state of one attempt to serve a call, from the lookup of its group to its result. A call
  * that waits instead of replying gets a new one from begin_attempt() in serve.c. */
 struct kl_attempt {
@@ -109,11 +119,7 @@ struct kl_attempt {
     struct kl_group *hint; /* The group whose leader a KL_NOT_LEADER reply names. */
 
     /* Read consistency; see read.c. */
-    /* The group whose leadership a majority must confirm before the call continues, or NULL. */
-    struct kl_group *to_confirm;
-    /* Groups that are already confirmed: at most the metadata group and the vault's home group. */
-    struct kl_group *confirmed[2];
-    unsigned confirmed_n;
+    struct kl_proofs proofs;
     bool leased;             /* The open read relies on the leader's lease. */
     uint64_t replica_age_us; /* Like kl_work.age_us, without the age of the permissions. */
     struct kl_follower_call follower;
@@ -131,7 +137,9 @@ struct kl_work {
     struct kl_work *next; /* The next call in the same queue. */
     struct kl_due due;
     enum kl_call_state state;
-    bool checked;  /* The call has passed the checks of prepare.c. */
+    bool checked; /* The call has passed the checks of prepare.c. */
+    /* The applied index of the metadata replica when those checks began. */
+    uint64_t checked_index;
     bool answered; /* The sweeper has already replied. */
     bool stopped;  /* The dispatcher has stopped, so the call must not use any group or peer. */
     bool has_slot; /* A concurrency slot has been passed to the waiting call. */
@@ -305,6 +313,7 @@ struct kl_dispatch {
     int wake[2]; /* A pipe that wakes the sweeper thread. */
     atomic_uint_fast64_t calls, errors, refused, reads, writes, slow, held_frozen, held_switched;
     _Atomic uint64_t slow_us;
+    _Atomic bool read_leases;
     _Atomic uint64_t follower_served, follower_declined; /* See follower.h. */
     _Atomic uint64_t follower_hsm_retry_us; /* Until then, HSM keys are left to the leader. */
     atomic_bool disk_hung;
@@ -488,11 +497,8 @@ void kl_vault_cache_done(struct kl_vault_cache *c);
 
 /* Checks that the consistency and max_age_ms of the call are valid for its route. */
 KL_MUST_USE enum kl_status kl_read_check(struct kl_work *w);
-/*
- * Opens a read of the group with the consistency that the call asks for. If `to_confirm` is set
- * afterwards, the caller must confirm the leader with kl_read_confirm() and then find the group
- * again.
- */
+/* Opens a read of the group with the consistency that the call asks for. It may fail like
+ * kl_confirm_require(). */
 KL_MUST_USE enum kl_status kl_read_open(struct kl_work *w, struct kl_group *group,
                                         struct kl_read *read);
 /* Closes a read that kl_read_open() opened. On an error the data may be too old and must be
@@ -503,12 +509,23 @@ KL_MUST_USE enum kl_status kl_read_close(struct kl_work *w, struct kl_group *gro
  * unless it may be an emergency read. `rules` names them for the message. */
 KL_MUST_USE enum kl_status kl_read_check_rules(struct kl_work *w, const struct kl_group *group,
                                                const char *rules);
-/* Asks a majority of the group `to_confirm` to confirm this node as its leader. On KL_OK the call
- * is waiting and must not be touched any more. */
-KL_MUST_USE enum kl_status kl_read_confirm(struct kl_work *w);
-/* Returns the result of kl_read_confirm() after the call has resumed, and remembers a confirmed
- * group. */
-KL_MUST_USE enum kl_status kl_read_was_confirmed(struct kl_work *w);
+
+/* ---- confirm.c ---- */
+
+/* Returns true if the call relies on a majority instead of leases. */
+bool kl_confirm_applies(const struct kl_work *w);
+/* Returns the applied index of the metadata replica, or 0 if it is unknown. */
+uint64_t kl_confirm_metadata_index(const struct kl_work *w);
+/* Returns KL_OK if the call may rely on its caller's permissions and, unless `group` is NULL, on
+ * this node's leadership of that group. Otherwise return the error to serve.c, which lets the call
+ * wait for the missing proofs. */
+KL_MUST_USE enum kl_status kl_confirm_require(struct kl_work *w, struct kl_group *group);
+/* Returns true if a call that has this status and plan must first wait for missing proofs. */
+bool kl_confirm_is_due(struct kl_work *w, enum kl_status status, const struct kl_plan *plan);
+/* Starts that wait. On KL_OK the call is waiting and must not be touched any more. */
+KL_MUST_USE enum kl_status kl_confirm_start(struct kl_work *w);
+/* Takes the result of that wait, and repeats those checks of prepare.c that it may have outdated. */
+KL_MUST_USE enum kl_status kl_confirm_finish(struct kl_work *w);
 
 /* ---- emergency.c ---- */
 

@@ -62,6 +62,8 @@ kl_dispatch_with_keyring(struct kl_dispatch *d,
 /* Sets the duration from which a call is logged as slow, with the time of each phase. The default,
  * 0, logs none. [any] */
 void kl_dispatch_set_slow(struct kl_dispatch *d, unsigned slow_ms);
+/* Lets default reads rely on leases instead of asking a majority. It is off at first. [any] */
+void kl_dispatch_set_read_leases(struct kl_dispatch *d, bool on);
 /* Reports whether this node's disk hangs. While it does, the dispatcher refuses all calls except
  * those about the node itself with KL_UNAVAILABLE, so that their callers try another node. Each
  * report of a hung disk also ends the queued and waiting calls that way. [any; never blocks] */

@@ -12,7 +12,7 @@
  * - After one round trip, if the leader has no lease or its disk is so full that committed entries
  *   wait, if the vault is deleted or has left the group, or if the follower has not loaded a new
  *   root key yet.
- * - After a quarter of the election timeout plus one heartbeat, if the follower gets no answer or
+ * - After half of the election timeout plus one heartbeat, if the follower gets no answer or
  *   does not catch up. Calls in the next two election timeouts do not wait.
  * - If the follower has no HSM for an HSM key, or its HSM fails. An HSM that is absent or hangs is
  *   not asked again for 30 s.
@@ -52,7 +52,8 @@ bool kl_follower_wait(struct kl_work *w, enum kl_status status)
     }
     if (group != w->attempt.follower.group) {
         w->attempt.follower = (struct kl_follower_call){.group = group};
-        w->confirm = (struct kl_confirm){.done = caught_up, .arg = w};
+        w->confirm = (struct kl_confirm){
+            .proofs = kl_confirm_applies(w) ? KL_PROVE_LEADER : 0, .done = caught_up, .arg = w};
         kl_work_park(w, KL_CALL_CATCHING_UP);
         if (kl_group_catch_up(group, &w->confirm) == KL_OK) {
             return true;

@@ -185,42 +185,65 @@ static enum kl_status find_group(struct kl_work *w)
     return st == KL_NOT_LEADER && w->attempt.cached ? kl_find_group(w, true) : st;
 }
 
-enum kl_status kl_prepare(struct kl_work *w)
+static enum kl_status authenticate(struct kl_work *w)
 {
-    struct kl_dispatch *d = w->d;
-    enum kl_status st = w->front->open(w->front_state, &w->origin, &w->body, &w->call, &w->head);
+    enum kl_status st;
 
-    if (st == KL_OK && w->head.remote != NULL) {
-        const size_t len = strnlen(w->head.remote, sizeof w->origin.remote - 1);
-
-        memcpy(w->origin.remote, w->head.remote, len);
-        w->origin.remote[len] = 0;
-    }
-    if (st == KL_OK) {
-        st = check_head(w);
-    }
-    if (st == KL_OK) {
-        st = kl_authenticate(w);
-    }
-    if (st == KL_OK && (w->call.principal != NULL || w->call.who != NULL)) {
+    w->checked_index = kl_confirm_metadata_index(w);
+    st = kl_authenticate(w);
+    if (st == KL_OK && w->caller.key == 0 && (w->call.principal != NULL || w->call.who != NULL)) {
         identify(w);
     }
-    kl_fair_confirm(w);
+    return st;
+}
+
+/* Decodes the request, unless an earlier pass has done that. */
+static enum kl_status decode(struct kl_work *w)
+{
+    enum kl_status st;
+
+    if (w->call.request != NULL) {
+        return KL_OK;
+    }
+    st = check_write(w);
+    if (st == KL_OK) {
+        st = w->front->request(w->front_state, &w->call);
+        w->prepared = kl_arena_mark(&w->arena);
+    }
+    return st;
+}
+
+/* Returns the status of a failed check. A refusal that an outdated replica may have caused waits
+ * until that replica is known to be current. */
+static enum kl_status refuse(struct kl_work *w, enum kl_status status)
+{
+    if ((status == KL_FORBIDDEN && w->call.who != NULL) ||
+        w->call.reason == KL_REASON_PRINCIPAL_DISABLED) {
+        const enum kl_status proved = kl_confirm_require(w, NULL);
+
+        if (proved != KL_OK) {
+            return proved;
+        }
+    }
+    if (status == KL_FORBIDDEN && w->call.request == NULL) {
+        kl_record_denied(w);
+    }
+    return status;
+}
+
+/* Runs the checks that follow the caller's authentication, whose result is `st`. */
+static enum kl_status admit(struct kl_work *w, enum kl_status st)
+{
+    struct kl_dispatch *d = w->d;
+
     if (st == KL_OK) {
         st = kl_authorise(w);
-        if (st == KL_FORBIDDEN) {
-            kl_record_denied(w);
-        }
     }
     if (st == KL_OK) {
         st = check_audit(w);
     }
     if (st == KL_OK) {
-        st = check_write(w);
-    }
-    if (st == KL_OK) {
-        st = w->front->request(w->front_state, &w->call);
-        w->prepared = kl_arena_mark(&w->arena);
+        st = decode(w);
     }
     if (st == KL_OK) {
         st = kl_authorise_request(w);
@@ -230,7 +253,7 @@ enum kl_status kl_prepare(struct kl_work *w)
         st = kl_count_rate(w);
     }
     if (st != KL_OK) {
-        return st;
+        return refuse(w, st);
     }
     if (w->ring == NULL && needs_keys(w->call.route)) {
         return d->o.node->witness ? send_elsewhere(w) : KL_SEALED;
@@ -251,10 +274,29 @@ enum kl_status kl_prepare(struct kl_work *w)
     return find_group(w);
 }
 
+enum kl_status kl_prepare(struct kl_work *w)
+{
+    enum kl_status st = w->front->open(w->front_state, &w->origin, &w->body, &w->call, &w->head);
+
+    if (st == KL_OK && w->head.remote != NULL) {
+        const size_t len = strnlen(w->head.remote, sizeof w->origin.remote - 1);
+
+        memcpy(w->origin.remote, w->head.remote, len);
+        w->origin.remote[len] = 0;
+    }
+    if (st == KL_OK) {
+        st = check_head(w);
+    }
+    if (st == KL_OK) {
+        st = authenticate(w);
+    }
+    kl_fair_confirm(w);
+    return admit(w, st);
+}
+
 enum kl_status kl_prepare_again(struct kl_work *w)
 {
     struct kl_dispatch *d = w->d;
-    enum kl_status st;
 
     w->checked = false;
     kl_who_release((struct kl_who *)(uintptr_t)w->call.who);
@@ -264,15 +306,5 @@ enum kl_status kl_prepare_again(struct kl_work *w)
     (void)pthread_mutex_lock(&d->lock);
     w->auth = kl_shared_retain(d->auth);
     (void)pthread_mutex_unlock(&d->lock);
-    st = kl_authenticate(w);
-    st = st == KL_OK ? kl_authorise(w) : st;
-    st = st == KL_OK ? kl_authorise_request(w) : st;
-    st = st == KL_OK ? check_audit(w) : st;
-    if (st != KL_OK || w->ring == NULL) {
-        return st == KL_OK ? KL_SEALED : st;
-    }
-    w->call.keyring = w->ring->ring;
-    kl_work_read_clocks(w);
-    w->checked = true;
-    return find_group(w);
+    return admit(w, authenticate(w));
 }

@@ -1,8 +1,8 @@
 /*
- * Implements the three read consistencies. A linearizable read runs on the leader under its lease,
- * a quorum read runs after a majority has confirmed the leader, and a stale read runs on any
- * replica and reports the age of its state. A linearizable read that finds no leader may become an
- * emergency read (emergency.h), and an expensive one may run on a follower (follower.c).
+ * Implements the three read consistencies. Linearizable and quorum reads run on the leader, after
+ * the proofs of confirm.c, and a stale read runs on any replica and reports the age of its state. A
+ * linearizable read that finds no leader may become an emergency read (emergency.h), and an
+ * expensive one may run on a follower (follower.c).
  */
 #include "server/rpc/call.h"
 
@@ -40,24 +40,25 @@ enum kl_status kl_read_check(struct kl_work *w)
     return KL_OK;
 }
 
-static bool is_confirmed(const struct kl_work *w, const struct kl_group *group)
-{
-    for (unsigned i = 0; i < w->attempt.confirmed_n; i++) {
-        if (w->attempt.confirmed[i] == group) {
-            return true;
-        }
-    }
-    return false;
-}
-
+/* The lease is checked even if a round follows, because it shows at once which node to ask. */
 static enum kl_status open_linearizable(struct kl_work *w, struct kl_group *group,
                                         struct kl_read *read)
 {
-    enum kl_status st = kl_group_read_begin(group, read);
+    enum kl_status st = kl_group_may_read(group);
 
-    w->attempt.leased = st == KL_OK;
-    w->attempt.follower.reads = st == KL_NOT_LEADER && kl_follower_open(w, group, read);
-    if (w->attempt.follower.reads) {
+    w->attempt.leased = w->attempt.follower.reads = false;
+    if (st == KL_OK || (st == KL_NOT_LEADER && w->attempt.follower.current)) {
+        const enum kl_status proved = kl_confirm_require(w, st == KL_OK ? group : NULL);
+
+        if (proved != KL_OK) {
+            return proved;
+        }
+    }
+    if (st == KL_OK) {
+        st = kl_group_read_begin(group, read);
+        w->attempt.leased = st == KL_OK;
+    } else if (st == KL_NOT_LEADER && kl_follower_open(w, group, read)) {
+        w->attempt.follower.reads = true;
         return KL_OK;
     }
     return st == KL_UNAVAILABLE && kl_emergency_enter(w, kl_group_id(group), &st)
@@ -71,11 +72,8 @@ enum kl_status kl_read_open(struct kl_work *w, struct kl_group *group, struct kl
 
     switch (w->head.consistency) {
     case KLUIS__V1__CONSISTENCY__QUORUM:
-        if (is_confirmed(w, group)) {
-            return kl_group_read_confirmed(group, read);
-        }
-        w->attempt.to_confirm = group;
-        return KL_UNAVAILABLE;
+        st = kl_confirm_require(w, group);
+        return st == KL_OK ? kl_group_read_confirmed(group, read) : st;
     case KLUIS__V1__CONSISTENCY__STALE:
         st = kl_group_read_stale(group, read);
         return st != KL_UNAVAILABLE
@@ -144,46 +142,4 @@ enum kl_status kl_read_close(struct kl_work *w, struct kl_group *group, struct k
                    " ms",
                    w->d->o.node->node_id, (w->age_us + 999) / 1000, max_ms);
     return kl_call_field(&w->call, KL_TOO_OLD, "max_age_ms", limit);
-}
-
-static void confirm_done(struct kl_confirm *c, enum kl_status status)
-{
-    struct kl_work *w = c->arg;
-
-    w->outcome = status;
-    kl_work_resume(w);
-}
-
-enum kl_status kl_read_confirm(struct kl_work *w)
-{
-    enum kl_status st;
-
-    if (w->attempt.confirmed_n == sizeof w->attempt.confirmed / sizeof w->attempt.confirmed[0]) {
-        w->attempt.to_confirm =
-            NULL; /* The vault's group changed again during the confirmations. */
-        return KL_CHANGED;
-    }
-    w->confirm = (struct kl_confirm){
-        .give_up_us = w->deadline_us,
-        .done = confirm_done,
-        .arg = w,
-    };
-    kl_work_park(w, KL_CALL_CONFIRMING);
-    st = kl_group_confirm(w->attempt.to_confirm, &w->confirm);
-    if (st != KL_OK) {
-        kl_work_unpark(w);
-        w->attempt.to_confirm = NULL;
-    }
-    return st == KL_CLOSED ? KL_UNAVAILABLE : st;
-}
-
-enum kl_status kl_read_was_confirmed(struct kl_work *w)
-{
-    struct kl_group *group = w->attempt.to_confirm;
-
-    w->attempt.to_confirm = NULL;
-    if (w->outcome == KL_OK) {
-        w->attempt.confirmed[w->attempt.confirmed_n++] = group;
-    }
-    return w->outcome;
 }

@@ -9,7 +9,7 @@
  *   |              |                                                                 ^
  *   |              | before the handler                                              |
  *   +<--plan-------+--> NEEDS_SLOT   another slow call has the slot                  |
- *   +<--plan-------+--> CONFIRMING   a quorum read needs a majority                  |
+ *   +<--prepare----+--> CONFIRMING   a majority must prove that this node is current |
  *   |              | for a step of the plan                                          |
  *   +<--then-------+--> PROPOSING    KL_STEP_PROPOSE                                 |
  *   +<--then-------+--> REMOTE       KL_STEP_REMOTE, again after each redirect       |
@@ -277,7 +277,8 @@ static enum kl_status plan_read(struct kl_work *w, struct kl_plan *plan)
     enum kl_status st;
 
     if (!barrier && !checks_need_vault(w)) {
-        st = kl_authorise_here(w, NULL);
+        st = kl_confirm_require(w, NULL);
+        st = st == KL_OK ? kl_authorise_here(w, NULL) : st;
         st = st == KL_OK ? kl_count_rate(w) : st;
         return st == KL_OK ? w->call.route->plan(&w->call, plan) : st;
     }
@@ -332,20 +333,12 @@ static enum kl_status retry_without_cache(struct kl_work *w, enum kl_status st,
     return plan_read(w, plan);
 }
 
-/* Makes the call's first plan. If the call was waiting for a majority to confirm the leader, it
- * takes that result and finds the group again first. */
+/* Makes the call's first plan. */
 static enum kl_status plan_first(struct kl_work *w, struct kl_plan *plan)
 {
-    enum kl_status st = KL_OK;
+    /* The vault may have moved while the call was held. */
+    const enum kl_status st = w->hold.until_us != 0 ? kl_find_group(w, true) : KL_OK;
 
-    if (w->attempt.to_confirm != NULL) {
-        st = kl_read_was_confirmed(w);
-        if (st == KL_OK) {
-            st = kl_find_group(w, w->attempt.fresh);
-        }
-    } else if (w->hold.until_us != 0) {
-        st = kl_find_group(w, true); /* The vault may have moved while the call was held. */
-    }
     return st == KL_OK ? plan_read(w, plan) : st;
 }
 
@@ -501,8 +494,12 @@ static bool carry_out(struct run *run, struct kl_work *w, struct kl_plan *plan)
             /* With KL_UNAVAILABLE, a handler reports that its change may have been applied. */
             run->status =
                 w->attempt.index != 0 && run->status == KL_UNAVAILABLE ? run->status : KL_NO_MEMORY;
-        } else if (w->attempt.to_confirm != NULL) {
-            run->status = kl_read_confirm(w);
+        } else if (kl_confirm_is_due(w, run->status, plan)) {
+            kl_buf_wipe(&plan->command);
+            if (w->attempt.proofs.by_commit) {
+                discard_plan(w);
+            }
+            run->status = kl_confirm_start(w);
             if (run->status == KL_OK) {
                 return true;
             }
@@ -530,6 +527,18 @@ static bool carry_out(struct run *run, struct kl_work *w, struct kl_plan *plan)
     }
 }
 
+/* Returns true if a slow call should get its proofs first, so that it queues only once for its slot. */
+static bool confirms_before_slot(struct run *run, struct kl_work *w)
+{
+    struct kl_group *group = w->call.route->barrier ? w->call.group : NULL;
+
+    if (w->call.slot == run->slot || (group != NULL && kl_group_may_read(group) != KL_OK)) {
+        return false;
+    }
+    run->status = kl_confirm_require(w, group);
+    return run->status != KL_OK;
+}
+
 /* Runs the handler from its start, and carries out its plans. */
 static bool run_handler(struct run *run, struct kl_work *w)
 {
@@ -539,20 +548,24 @@ static bool run_handler(struct run *run, struct kl_work *w)
     if (run->status != KL_OK) {
         return false;
     }
-    while (!take_slot(run, w)) {
+    while (!confirms_before_slot(run, w)) {
+        if (take_slot(run, w)) {
+            return true;
+        }
         if (run->status == KL_OK) {
             run->status = retry_without_cache(w, plan_first(w, &first), &first);
         }
         if (run->status != KL_CHANGED || w->call.slot == run->slot) {
-            return carry_out(run, w, &first);
+            break;
         }
         discard_plan(w); /* The handler asked for a slot, and runs again while holding it. */
+        run->status = KL_OK;
     }
-    return true;
+    return carry_out(run, w, &first);
 }
 
-/* Continues after the checks of prepare.c, whose result is in run->status. Their lookup of the
- * vault may need a confirmed leader, or a second attempt without the cache. */
+/* Continues after the checks of prepare.c, whose result is in run->status. They may need a round,
+ * or a second lookup of the vault without the cache. */
 static bool continue_after_checks(struct run *run, struct kl_work *w)
 {
     struct kl_plan none = {.step = KL_STEP_REPLY};
@@ -635,8 +648,11 @@ static bool continue_from(enum kl_call_state state, struct run *run, struct kl_w
         run->status = check_deadline(w);
         run->status = run->status == KL_OK ? kl_prepare(w) : run->status;
         return continue_after_checks(run, w);
-    case KL_CALL_NEEDS_SLOT:
     case KL_CALL_CONFIRMING:
+        run->status = check_deadline(w);
+        run->status = run->status == KL_OK ? kl_confirm_finish(w) : run->status;
+        return continue_after_checks(run, w);
+    case KL_CALL_NEEDS_SLOT:
         return run_handler(run, w);
     case KL_CALL_PROPOSING:
     case KL_CALL_OPERATION:

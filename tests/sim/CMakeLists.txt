@@ -6,7 +6,7 @@ set(node_sources membership.c tasks/env.c tasks/moves.c tasks/reconciler.c tasks
                  tasks/reconciler_members.c tasks/replicas.c tasks/runner.c tasks/topology_driver.c)
 list(TRANSFORM node_sources PREPEND ${PROJECT_SOURCE_DIR}/server/node/)
 kluis_library(kl_sim calls.c clients.c clock.c cuts.c datadir.c disk.c faults.c fitness.c heap.c log.c members.c net.c
-              node.c node_view.c operator.c pins.c plan.c requests.c restores.c run.c serve.c settle.c store.c tasks.c
+              node.c node_view.c operator.c pins.c plan.c requests.c restores.c rounds.c run.c serve.c settle.c store.c tasks.c
               together.c vaults.c watch.c watch_regions.c world.c ${node_sources})
 target_link_libraries(kl_sim PUBLIC kl_checker kl_moves kl_retention kl_topology kl_raft kl_core kl_store kl_os)
 
@@ -17,7 +17,8 @@ add_test(NAME sim_cuts COMMAND kluis-sim --cuts --seeds 1024)
 add_test(NAME sim_four_regions COMMAND kluis-sim --four-regions --seeds 96)
 add_test(NAME sim_bad_links COMMAND kluis-sim --four-regions --bad-links --seeds 96)
 add_test(NAME sim_joining COMMAND kluis-sim --joining --seeds 96)
-set_tests_properties(sim sim_cuts sim_four_regions sim_bad_links sim_joining PROPERTIES LABELS sim TIMEOUT 1200)
+add_test(NAME sim_paused COMMAND kluis-sim --paused --seeds 100)
+set_tests_properties(sim sim_paused sim_cuts sim_four_regions sim_bad_links sim_joining PROPERTIES LABELS sim TIMEOUT 1200)
 
 # The cases that search many seeds for a planted fault belong to the suite sim, which uses the optimised build.
 kluis_program(test_sim test_sim.c)

@@ -22,12 +22,15 @@ enum fault {
     FAULT_AIMED,
     FAULT_END_TOGETHER,
     FAULT_CUTS,
+    FAULT_RESUME,
 };
 
 struct sim_faults {
     uint64_t mean_us;  /* between two troubles */
     uint64_t flapping; /* a node; 0 = none */
     unsigned flap_group;
+    unsigned paused; /* a bit for each node whose machine was paused last */
+    uint64_t paused_until_us;
 };
 
 static void schedule(struct sim_world *w, enum fault what, uint64_t node, uint64_t delay_us)
@@ -312,6 +315,38 @@ static void pause_node(struct sim_world *w)
     }
 }
 
+/* Pauses one machine or a minority, as a snapshot of virtual machines does. They lose the packets of
+ * the others, so after the pause they hear from clients and from each other first. */
+static void pause_machines(struct sim_world *w)
+{
+    const uint64_t us = sim_range(&w->rng, 100 * SIM_MS, 2 * w->plan.view_lease_us);
+    const uint64_t count = sim_range(&w->rng, 1, w->plan.voters == 5 ? 2 : 1);
+    unsigned side = 0;
+
+    if (w->faults->paused_until_us > w->now_us) {
+        return;
+    }
+    for (uint64_t i = 0; i < count; i++) {
+        struct sim_node *n = any_leader(w);
+
+        if (n->up && (side >> n->id & 1) == 0 && n->mono_base_us > us) {
+            side |= 1u << n->id;
+            sim_pause_machine(n, us);
+        }
+    }
+    w->faults->paused_until_us = w->now_us + us;
+    w->faults->paused = side;
+    schedule(w, FAULT_RESUME, 0, us - 1);
+}
+
+static void resume_machines(struct sim_world *w)
+{
+    if (w->troubled) {
+        cut_sides(w, w->faults->paused, false);
+        schedule(w, FAULT_END_CUTS, 0, sim_skewed(&w->rng, SIM_MS, SIM_S));
+    }
+}
+
 static void stalls(struct sim_world *w)
 {
     struct sim_node *n = any_leader(w);
@@ -424,6 +459,7 @@ static void draw(struct sim_world *w)
         {w->plan.partitions, partition, 30},
         {w->plan.partitions, weather, 8},
         {w->plan.pauses, pause_node, 15},
+        {w->plan.paused, pause_machines, 60},
         {w->plan.stalls, stalls, 8},
         {w->plan.disk_faults, disk, 12},
         {w->plan.disk_faults, stall_disk, 8},
@@ -533,6 +569,9 @@ void sim_faults_event(struct sim_world *w, struct sim_event *e)
         break;
     case FAULT_TOGETHER:
         schedule(w, FAULT_TOGETHER, 0, sim_together_step(w));
+        break;
+    case FAULT_RESUME:
+        resume_machines(w);
         break;
     case FAULT_CUTS:
         schedule(w, FAULT_CUTS, 0, sim_cuts_step(w));

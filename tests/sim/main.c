@@ -67,6 +67,7 @@ static int usage(void)
         "  --joining    cut links among five nodes, one of which has no vote in some groups\n"
         "  --topology   in every seed, regions change and vaults move\n"
         "  --followers  in every seed, followers serve key operations\n"
+        "  --paused     in every seed, whole machines are paused with their clocks\n"
         "  --without N  without the workaround for libraft's fault number N\n"
         "  --sabotage N with a fault of the simulation's own (world.h)\n");
     return 2;
@@ -100,6 +101,8 @@ static bool parse(int argc, char **argv, struct options *o)
             o->sim.flaps = true;
         } else if (strcmp(argv[i], "--followers") == 0) {
             o->sim.followers = true;
+        } else if (strcmp(argv[i], "--paused") == 0) {
+            o->sim.paused = true;
         } else if (strcmp(argv[i], "--together") == 0) {
             o->sim.together = true;
         } else if (strcmp(argv[i], "--cuts") == 0) {

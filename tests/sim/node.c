@@ -3,6 +3,7 @@
 
 #include "common/alloc.h"
 #include "server/raft/group/impl.h"
+#include "server/raft/group/rounds.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -331,6 +332,7 @@ void sim_replica_open(struct sim_replica *r, unsigned voters)
         .distance = distance,
         .distance_ctx = n,
         .fitness = n->fitness,
+        .rounds = n->rounds,
         .last_chunk_us = &n->last_chunk_us,
         .failback_after_ms = w->plan.failback_ms,
         .log_keep_bytes = w->plan.log_keep_bytes,
@@ -376,6 +378,7 @@ static void start_inside(struct sim_world *w, struct sim_node *n)
     sim_clock_start(n);
     atomic_store(&n->last_chunk_us, 0);
     sim_fitness_start(n);
+    sim_rounds_start(n);
     if (w->plan.topology) {
         sim_tasks_start(n);
         return;
@@ -409,6 +412,7 @@ void sim_node_start(struct sim_world *w, struct sim_node *n)
     n->calls = NULL;
     n->work = NULL;
     n->fitness = NULL;
+    n->rounds = NULL;
     n->groups_closing = false;
     sim_say(w, "n%" PRIu64 " starts", n->id);
     sim_net_node(w, n->id, true);
@@ -554,6 +558,7 @@ static void stopped(struct sim_world *w, struct sim_node *n)
 
     sim_say(w, "n%" PRIu64 " has stopped", n->id);
     sim_tasks_free(n);
+    kl_rounds_free(n->rounds);
     kl_fitness_free(n->fitness);
     n->fitness = NULL;
     if (heap->blocks != 0) {
@@ -596,7 +601,7 @@ static void deliver(struct sim_node *n, struct sim_event *e)
         return;
     }
     if (!sim_clock_letter(e->replica, e->a, message) && !sim_fitness_letter(n, e->a, message) &&
-        sim_replica_hears(e->replica, message)) {
+        !sim_rounds_letter(n, e->a, message) && sim_replica_hears(e->replica, message)) {
         kl_group_receive(e->replica->group, e->a, message);
     }
 }

@@ -73,6 +73,12 @@ void sim_clock_tick(struct sim_replica *r);
 bool sim_clock_letter(struct sim_replica *r, uint64_t from, struct kl_bytes message);
 bool sim_clock_held(void *ctx); /* ctx is a struct sim_node */
 
+/* rounds.c: confirmation rounds, in the node's context, and pauses of a node's whole machine. */
+void sim_rounds_start(struct sim_node *n);
+/* Returns false if the message is not part of a round. */
+bool sim_rounds_letter(struct sim_node *n, uint64_t from, struct kl_bytes message);
+void sim_pause_machine(struct sim_node *n, uint64_t us);
+
 /* fitness.c: exchanges the reports from which leaders are placed, in the node's context. */
 void sim_fitness_start(struct sim_node *n);
 void sim_fitness_report(struct sim_node *n);
@@ -152,6 +158,8 @@ void sim_settle_start(struct sim_replica *r, uint64_t index);
 /* Fails the run if the node would decide from a state that lacks a write which has passed the
  * barrier. */
 void sim_settle_check(struct sim_node *n);
+/* Returns the last index of the group that has passed the barrier. */
+uint64_t sim_settled_index(struct sim_world *w, uint16_t group_id);
 
 /* ---- pins.c ---- */
 void sim_pins_init(struct sim_world *w);

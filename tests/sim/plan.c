@@ -9,8 +9,9 @@ static void plan_together(struct sim_world *w)
 {
     struct sim_plan *p = &w->plan;
 
-    if (p->topology || (!w->options.together && (w->options.members || w->options.reorder ||
-                                                 p->flaps || (sim_mix(w->seed) >> 12) % 16 != 0))) {
+    if (p->topology || p->paused ||
+        (!w->options.together && (w->options.members || w->options.reorder || p->flaps ||
+                                  (sim_mix(w->seed) >> 12) % 16 != 0))) {
         return;
     }
     p->together = p->fifo = true;
@@ -70,13 +71,31 @@ static void plan_cuts(struct sim_world *w)
     };
 }
 
+/* With the option, turns the plan into one with permissions in which machines are paused. */
+static void plan_paused(struct sim_world *w)
+{
+    struct sim_plan *p = &w->plan;
+
+    if (!w->options.paused) {
+        return;
+    }
+    p->paused = p->directory = p->vault = true;
+    p->groups = 2;
+    p->voters = p->voters == 1 && !p->members ? 5 : p->voters;
+    p->view_lease_us = UINT64_C(10) * p->election_ms * SIM_MS;
+    p->fault_us = 4 * p->view_lease_us;
+    p->clock_jumps = p->flaps = false;
+}
+
 static void plan_variants(struct sim_world *w)
 {
     struct sim_plan *p = &w->plan;
 
+    plan_paused(w);
     plan_topology(w);
     plan_together(w);
     plan_cuts(w);
+    p->leases = !p->paused && (sim_mix(w->seed) >> 56) % 4 == 0;
     /* The tests that look for an injected bug start from known seeds, which must not change. */
     p->followers =
         w->options.followers || (w->seed % 2 == 0 && !p->cuts && w->options.workarounds_off == 0 &&

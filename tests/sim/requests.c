@@ -211,6 +211,43 @@ static enum kl_status query_object(struct sim_world *w, const struct kl_view *vi
     return st;
 }
 
+/* ---- permissions ---- */
+
+/* Returns KL_PROVE_METADATA if the calls of this replica stand for those of a principal, whose
+ * permissions are in the metadata group. */
+static unsigned metadata_proof(const struct sim_replica *r)
+{
+    const struct sim_world *w = r->node->w;
+
+    return w->plan.directory && !w->plan.topology && !w->plan.leases && r->group_id != 0 &&
+                   sim_clients_ready(r->node->w) && r->node->replicas[0].group != NULL
+               ? KL_PROVE_METADATA
+               : 0;
+}
+
+static uint64_t metadata_applied(const struct sim_replica *r)
+{
+    struct kl_group *metadata = r->node->replicas[0].group;
+    uint64_t applied = UINT64_MAX;
+    uint64_t age_us;
+
+    if (metadata != NULL) {
+        (void)!kl_group_age(metadata, &applied, &age_us);
+    }
+    return applied;
+}
+
+/* Fails the run if a call was authorized at `applied`, without a change that came before it. */
+static void check_permissions(const struct sim_replica *r, uint64_t applied, uint64_t changed)
+{
+    if (applied < changed) {
+        sim_fail(r->node->w,
+                 "n%" PRIu64 " g%u serves a call with the permissions of %" PRIu64 ", but %" PRIu64
+                 " was acknowledged before",
+                 r->node->id, r->group_id, applied, changed);
+    }
+}
+
 /* ---- reads ---- */
 
 enum read_step { READ_LOOK, READ_END, READ_BEGIN };
@@ -218,6 +255,8 @@ enum read_step { READ_LOOK, READ_END, READ_BEGIN };
 struct read_job {
     struct kl_confirm confirm; /* first; `done` is set unless the read uses the lease */
     uint64_t acked;            /* the index that was acknowledged when such a read arrived */
+    uint64_t permissions;      /* the same for the metadata group, or 0 */
+    bool quorum;
     struct kl_read read;
     struct sim_replica *replica;
     size_t op;
@@ -235,7 +274,7 @@ static void check_age(struct sim_replica *r)
     uint64_t age;
     uint64_t must;
 
-    if (kl_group_read_stale(r->group, &read) != KL_OK) {
+    if (w->plan.paused || kl_group_read_stale(r->group, &read) != KL_OK) {
         return;
     }
     age = kl_group_read_age_us(r->group, &read);
@@ -257,13 +296,13 @@ static enum kl_status begin_read(struct sim_replica *r, struct kl_read *read)
     uint64_t acked = sim_watch_acked_index(w, r->group_id);
     enum kl_status st;
 
-    check_age(r);
-
     if (w->options.sabotage == SIM_SABOTAGE_STALE_READ) {
         return kl_group_read_local(r->group, read);
     }
     st = kl_group_read_begin(r->group, read);
-    if (st == KL_OK && read->applied < acked) {
+    /* After a pause, a set may be planned from an old state. It then fails to commit. */
+    if (st == KL_OK && read->applied < acked &&
+        (!w->plan.paused || w->options.sabotage == SIM_SABOTAGE_LEASE)) {
         sim_fail(w,
                  "n%" PRIu64 " g%u begins a read at %" PRIu64 ", but %" PRIu64
                  " was acknowledged before",
@@ -321,10 +360,14 @@ static void confirmed(struct kl_confirm *confirm, enum kl_status st)
     struct read_job *job = (struct read_job *)confirm;
     struct sim_replica *r = job->replica;
 
-    st = st == KL_OK ? kl_group_read_confirmed(r->group, &job->read) : st;
+    if (st == KL_OK) {
+        check_permissions(r, metadata_applied(r), job->permissions);
+        st = job->quorum ? kl_group_read_confirmed(r->group, &job->read)
+                         : kl_group_read_begin(r->group, &job->read);
+    }
     if (st == KL_OK && job->read.applied < job->acked) {
         sim_fail(r->node->w,
-                 "n%" PRIu64 " g%u begins a quorum read at %" PRIu64 ", but %" PRIu64
+                 "n%" PRIu64 " g%u begins a confirmed read at %" PRIu64 ", but %" PRIu64
                  " was acknowledged before",
                  r->node->id, r->group_id, job->read.applied, job->acked);
     }
@@ -363,43 +406,28 @@ static void caught_up(struct kl_confirm *confirm, enum kl_status st)
     read_begun(job, st);
 }
 
-static void start_key_operation(struct read_job *job)
+static void start_on_follower(struct read_job *job)
 {
     struct sim_replica *r = job->replica;
-    enum kl_status st = begin_read(r, &job->read);
 
-    if (st != KL_NOT_LEADER) {
-        read_begun(job, st);
-        return;
-    }
-    job->acked = sim_watch_acked_index(r->node->w, r->group_id);
+    job->confirm.proofs = r->node->w->plan.leases ? 0 : KL_PROVE_LEADER;
     job->confirm.done = caught_up;
     if (r->node->w->options.sabotage == SIM_SABOTAGE_NO_WAIT) {
         caught_up(&job->confirm, KL_OK);
     } else if (kl_group_catch_up(r->group, &job->confirm) != KL_OK) {
-        read_begun(job, st);
+        read_begun(job, KL_NOT_LEADER);
     }
 }
 
-/* Begins a read. One in four asks a majority instead of relying on the leader's lease. */
-static void start_read(struct sim_replica *r, size_t op, uint64_t attempt)
+static void start_round(struct read_job *job)
 {
+    struct sim_replica *r = job->replica;
     struct sim_world *w = r->node->w;
-    struct read_job *job = kl_calloc(1, sizeof *job);
     enum kl_status st;
 
-    job->replica = r;
-    job->op = op;
-    job->attempt = attempt;
-    if (sim_is_key_operation(w, &w->clients->ops[op])) {
-        start_key_operation(job);
-        return;
-    }
-    if (sim_mix(w->seed + op) % 4 != 0) {
-        read_begun(job, begin_read(r, &job->read));
-        return;
-    }
-    job->acked = sim_watch_acked_index(w, r->group_id);
+    job->permissions = metadata_proof(r) == 0 ? 0 : sim_watch_acked_index(w, 0);
+    job->confirm.proofs =
+        KL_PROVE_LEADER | (w->options.sabotage == SIM_SABOTAGE_VIEW_LEASE ? 0 : metadata_proof(r));
     job->confirm.done = confirmed;
     st = kl_group_confirm(r->group, &job->confirm);
     if (st != KL_OK) {
@@ -407,11 +435,36 @@ static void start_read(struct sim_replica *r, size_t op, uint64_t attempt)
     }
 }
 
+/* Begins a read. One in four is a quorum read, which needs no lease. */
+static void start_read(struct sim_replica *r, size_t op, uint64_t attempt)
+{
+    struct sim_world *w = r->node->w;
+    struct read_job *job = kl_calloc(1, sizeof *job);
+    const bool key_operation = sim_is_key_operation(w, &w->clients->ops[op]);
+    const bool leases = w->plan.leases || w->options.sabotage == SIM_SABOTAGE_LEASE ||
+                        w->options.sabotage == SIM_SABOTAGE_STALE_READ;
+    const enum kl_status leads = kl_group_may_read(r->group);
+
+    job->replica = r;
+    job->op = op;
+    job->attempt = attempt;
+    job->acked = sim_watch_acked_index(w, r->group_id);
+    job->quorum = !key_operation && sim_mix(w->seed + op) % 4 == 0;
+    check_age(r);
+    if (key_operation && leads == KL_NOT_LEADER) {
+        start_on_follower(job);
+    } else if (job->quorum || (!leases && leads == KL_OK)) {
+        start_round(job);
+    } else {
+        read_begun(job, leases ? begin_read(r, &job->read) : leads);
+    }
+}
+
 static void read_on(struct sim_world *w, struct read_job *job)
 {
     struct sim_replica *r = job->replica;
     struct sim_op *op = &w->clients->ops[job->op];
-    const bool quorum = job->confirm.done == confirmed;
+    const bool quorum = job->quorum;
     const bool follower = job->confirm.done == caught_up;
     enum kl_status st;
 
@@ -454,6 +507,8 @@ struct write_job {
     struct sim_replica *replica;
     size_t op;
     uint64_t attempt;
+    /* The metadata index with which the write was authorized, and the one that had taken effect. */
+    uint64_t permissions, settled;
 };
 
 static void take_result(struct sim_world *w, const struct sim_op *op, struct kl_bytes packed,
@@ -490,6 +545,7 @@ static void write_done(struct kl_proposal *p, enum kl_status status, uint64_t in
     struct sim_reply reply = {.status = KL_OK, .leader = r->node->id};
 
     if (status == KL_OK) {
+        check_permissions(r, job->permissions, job->settled);
         note_served(r, SIM_SERVED_WRITE);
         sim_watch_acked(w, r, index);
         sim_settle_start(r, index);
@@ -529,6 +585,10 @@ static void propose(struct sim_replica *r, size_t number, uint64_t attempt,
     job->replica = r;
     job->op = number;
     job->attempt = attempt;
+    if (metadata_proof(r) != 0 && w->plan.view_lease_us != 0) {
+        job->permissions = metadata_applied(r);
+        job->settled = sim_settled_index(w, 0);
+    }
     job->proposal.done = write_done;
     job->proposal.give_up_us = sim_chance(&w->rng, 500)
                                    ? 0
@@ -582,7 +642,7 @@ static bool plan_set(struct sim_replica *r, size_t number, uint64_t attempt, uin
     }
     if (st != KL_OK || ended != KL_OK) {
         if (st != KL_OK && !stale && ended == KL_OK &&
-            !(w->plan.topology && st == KL_VAULT_NOT_FOUND)) {
+            !((w->plan.topology || w->plan.paused) && st == KL_VAULT_NOT_FOUND)) {
             sim_fail(w, "n%" PRIu64 " has lost the vault: %s", r->node->id, kl_status_name(st));
         }
         answer_failure(r, number, attempt, ended != KL_OK ? ended : KL_UNAVAILABLE, true);
@@ -771,6 +831,40 @@ static void start_write(struct sim_replica *r, size_t number, uint64_t attempt)
     }
 }
 
+static void write_confirmed(struct kl_confirm *confirm, enum kl_status st)
+{
+    struct read_job *job = (struct read_job *)confirm;
+
+    if (st == KL_OK) {
+        start_write(job->replica, job->op, job->attempt);
+    } else {
+        answer_failure(job->replica, job->op, job->attempt, st, true);
+    }
+    kl_free(job);
+}
+
+/* Starts a write, after a round if its commit would not prove the caller's permissions. */
+static void authorize_write(struct sim_replica *r, size_t op, uint64_t attempt)
+{
+    struct read_job *job;
+    enum kl_status st;
+
+    if (metadata_proof(r) == 0 || kl_group_commit_proves_metadata(r->group)) {
+        start_write(r, op, attempt);
+        return;
+    }
+    job = kl_calloc(1, sizeof *job);
+    *job = (struct read_job){
+        .confirm = {.proofs = KL_PROVE_LEADER | KL_PROVE_METADATA, .done = write_confirmed},
+        .replica = r,
+        .op = op,
+        .attempt = attempt};
+    st = kl_group_confirm(r->group, &job->confirm);
+    if (st != KL_OK) {
+        write_confirmed(&job->confirm, st);
+    }
+}
+
 void sim_request_event(struct sim_node *n, struct sim_event *e)
 {
     struct sim_replica *r = e->replica;
@@ -787,6 +881,6 @@ void sim_request_event(struct sim_node *n, struct sim_event *e)
     if (sim_is_read(n->w->clients->ops[e->a].kind)) {
         start_read(r, e->a, e->b);
     } else {
-        start_write(r, e->a, e->b);
+        authorize_write(r, e->a, e->b);
     }
 }

@@ -79,10 +79,18 @@ static uint64_t settled_by(const struct sim_settled *all, uint64_t at_us)
     return index;
 }
 
+uint64_t sim_settled_index(struct sim_world *w, uint16_t group_id)
+{
+    return settled_by(&w->settled[sim_group_at(w, group_id)], sim_now(w));
+}
+
 void sim_settle_check(struct sim_node *n)
 {
     struct sim_world *w = n->w;
 
+    if (w->plan.paused) {
+        return; /* A paused machine overstays its lease. requests.c checks each call instead. */
+    }
     for (unsigned g = 0; w->plan.view_lease_us != 0 && g < w->plan.groups; g++) {
         const struct sim_replica *r = &n->replicas[g];
         uint64_t applied;

@@ -155,6 +155,20 @@ TEST(sim, finds_stale_reads)
     CHECK(finds(SIM_SABOTAGE_STALE_READ, "not linearizable"));
 }
 
+/* A paused leader that trusts its lease misses a write. */
+TEST(sim, finds_stale_reads_after_a_pause)
+{
+    CHECK(found(&(struct sim_options){.sabotage = SIM_SABOTAGE_LEASE, .paused = true},
+                "begins a read at"));
+}
+
+/* A leader that trusts its view lease misses a change of permissions. */
+TEST(sim, finds_stale_permissions)
+{
+    CHECK(found(&(struct sim_options){.sabotage = SIM_SABOTAGE_VIEW_LEASE, .paused = true},
+                "with the permissions of"));
+}
+
 /* A follower that does not wait for the read index misses an acknowledged change. */
 TEST(sim, finds_stale_key_operations)
 {

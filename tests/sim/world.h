@@ -152,6 +152,7 @@ struct sim_node {
     struct kl_entropy entropy;
     _Atomic uint64_t last_chunk_us;
     struct kl_fitness *fitness; /* NULL if the run has no fitness reports. */
+    struct kl_rounds *rounds;
     struct sim_replica replicas[SIM_GROUPS_MAX];
 };
 
@@ -183,6 +184,8 @@ struct sim_plan {
     /* The objects are certificates, each read as a certificate, a key or a secret. */
     bool certificates;
     bool followers; /* Half of the reads stand for key operations, which any replica serves. */
+    bool leases;    /* Default reads rely on leases instead of asking a majority. */
+    bool paused;    /* Whole machines are paused, with all their clocks. */
     /* Regions change and vaults move. `groups` then grows with each group that is created. */
     bool topology;
     unsigned vaults; /* The number of vaults that hold the clients' objects. */
@@ -208,6 +211,8 @@ enum sim_sabotage {
     SIM_SABOTAGE_RESTLESS,   /* leaders hand over without a reason */
     SIM_SABOTAGE_NO_FITNESS, /* leaders are placed without fitness reports */
     SIM_SABOTAGE_NO_WAIT,    /* a follower reads before it has waited for the read index */
+    SIM_SABOTAGE_LEASE,      /* reads rely on the leader's lease although machines are paused */
+    SIM_SABOTAGE_VIEW_LEASE, /* permissions rely on the view lease although machines are paused */
     /* The others apply to runs with plan.topology. */
     SIM_SABOTAGE_TWO_HOMES, /* a target activates its copy before the source has switched */
     SIM_SABOTAGE_NO_IDS,    /* a move leaves the request ids behind */
@@ -229,6 +234,7 @@ struct sim_options {
     bool joining;      /* With `cuts`: one of the five nodes has no vote in some groups. */
     bool topology;     /* Changes regions and moves vaults in every seed. */
     bool followers;    /* Sends key operations to followers in every seed. */
+    bool paused;       /* Pauses whole machines in every seed. */
     const char *dump;  /* file for the history; NULL = none */
 };
 
@@ -251,7 +257,7 @@ struct sim_stats {
     uint64_t orders, bootstraps, shreds, moved, moved_troubled, cancelled, vault_purges, rerouted;
     /* These count in runs with plan.cuts that leave a connected majority, and their total outage. */
     uint64_t majorities, outage_ms;
-    uint64_t quorum_reads, follower_reads, hung_disks;
+    uint64_t quorum_reads, follower_reads, hung_disks, paused_machines;
 };
 
 /* together.c */

@@ -105,6 +105,20 @@ bool kl_replicas_may_hear(struct kl_replicas *r, struct kl_group *group, struct 
     return may;
 }
 
+bool kl_replicas_may_confirm(struct kl_replicas *r, uint16_t group, uint64_t term)
+{
+    struct replica *replica = &r->replicas[group];
+    bool may;
+
+    if (!atomic_load(&replica->restricted)) {
+        return true;
+    }
+    (void)pthread_mutex_lock(&r->lock);
+    may = term >= replica->left.term;
+    (void)pthread_mutex_unlock(&r->lock);
+    return may;
+}
+
 /* Ends the restriction of kl_may_hear() once the replica has caught up. It also ends when a
  * recovery has given this node a new generation, which no outdated member list contains. */
 static void lift_restriction(struct kl_replicas *r, const struct kl_group_status *status)

@@ -46,5 +46,8 @@ void kl_replicas_free(struct kl_replicas *r);
 /* Applies kl_may_hear() to a packed message for this node's replica. Thread-safe, and cheap unless
  * the replica replaces a shredded one and has not caught up. */
 bool kl_replicas_may_hear(struct kl_replicas *r, struct kl_group *group, struct kl_bytes message);
+/* Returns true if this node's replica may vouch for a term in a confirmation round. One that
+ * replaces a shredded replica has forgotten the votes before its departure. Thread-safe. */
+bool kl_replicas_may_confirm(struct kl_replicas *r, uint16_t group, uint64_t term);
 
 #endif

@@ -154,6 +154,7 @@ static void leadership(struct kl_group *g)
         kl_placement_leader(g, leader);
         g->changed = true;
     }
+    kl_group_rounds_publish(g);
 }
 
 static void after(void *ctx)
@@ -214,10 +215,10 @@ static void transmit(void *ctx, const struct raft_message *m)
     struct kl_message_extra extra = {0};
     struct kl_buf b = KL_BUF(KL_PEER_MESSAGE_MAX);
 
+    kl_group_rounds_publish(g);
     switch (m->type) {
     case RAFT_APPEND_ENTRIES:
         extra.sent_us = kl_group_now_us(g);
-        g->requested_us = extra.sent_us;
         extra.everywhere = kl_group_everywhere(g);
         extra.archive = g->archive.progress;
         extra.applied = kl_group_applied(g);
@@ -581,7 +582,7 @@ void kl_group_step(struct kl_group *g)
     kl_group_lease_renew(g);
     kl_group_fresh_update(g);
     g->due_us = 0;
-    kl_group_confirm_step(g);
+    kl_group_rounds_step(g);
     kl_group_read_index_step(g);
     kl_group_propagation_step(g);
     kl_group_space_step(g);
@@ -600,6 +601,7 @@ void kl_group_step(struct kl_group *g)
     }
     assert_invariants(g);
     kl_group_stall_step(g);
+    kl_group_rounds_publish(g);
     kl_group_publish(g);
     if (g->changed && !g->dead) {
         g->changed = false;
@@ -630,7 +632,6 @@ static void group_release(struct kl_group *g)
 void kl_group_free(struct kl_group *g)
 {
     kl_mailbox_done(&g->proposals);
-    kl_mailbox_done(&g->confirms);
     kl_mailbox_done(&g->read_index.arrivals);
     kl_mailbox_done(&g->propagations);
     kl_tail_done(&g->archive.tail);
@@ -813,6 +814,7 @@ enum kl_status kl_group_start(struct kl_group *g, char *err, size_t err_len)
     g->brand_new = g->io_wrapper.first_term <= 1 && g->io_wrapper.first_vote == 0;
     kl_stream_recv_abort(g); /* discard a staged store that the restore did not use */
     kl_group_gate_open(g);
+    g->round.joined = g->options.rounds != NULL;
     after(g);
     kl_group_publish(g);
     return KL_OK;
@@ -859,8 +861,7 @@ void kl_group_close(struct kl_group *g, void (*closed)(void *arg), void *arg)
     kl_group_gate_shut(g);
     atomic_store(&g->shut, true);
     kl_mailbox_close(&g->proposals);
-    kl_mailbox_close(&g->confirms);
-    kl_group_confirm_fail(g);
+    kl_group_rounds_leave(g);
     kl_group_read_index_close(g);
     kl_mailbox_close(&g->propagations);
     kl_group_propagation_fail(g);

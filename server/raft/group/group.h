@@ -31,6 +31,7 @@ struct kl_group;
 struct kl_assignment_index;
 struct kl_fitness;
 struct kl_request_ids;
+struct kl_rounds;
 struct kl_vault_sizes;
 struct raft_io;
 
@@ -84,6 +85,9 @@ struct kl_group_options {
     void *distance_ctx;
     /* The node's table of fitness reports (fitness.h), borrowed. If NULL, all nodes are fit. */
     struct kl_fitness *fitness;
+    /* The node's confirmation rounds (rounds.h), borrowed. It may be NULL in a group without peers
+     * and without calls of kl_group_confirm(). */
+    struct kl_rounds *rounds;
     /* The monotonic time at which any group of this node last received a chunk of a state stream.
      * It is borrowed, and the groups update it. If NULL, the group knows only of its own chunks. */
     _Atomic uint64_t *last_chunk_us;
@@ -204,9 +208,12 @@ struct kl_read {
     /* For kl_assignment_candidates() (assignment_index.h); NULL if the read has no index. */
     struct kl_assignment_index *assignments;
 };
-/* Begins a linearizable read at the leader. Returns KL_OK if this node leads, has applied all
- * acknowledged writes and holds the lease. Returns KL_NOT_LEADER if another leader is known, and
- * KL_UNAVAILABLE (retry) if none is known or the lease has expired. */
+/* Returns KL_OK if this node leads, has applied all acknowledged writes and holds the lease. Returns
+ * KL_NOT_LEADER if another leader is known, and KL_UNAVAILABLE (retry) if none is known or the lease
+ * has expired. Cheap. [any] */
+KL_MUST_USE enum kl_status kl_group_may_read(struct kl_group *group);
+/* Begins a read at the leader, with the statuses of kl_group_may_read(). The read is linearizable
+ * after kl_group_confirm(), or if the machine was not paused together with its clocks. */
 KL_MUST_USE enum kl_status kl_group_read_begin(struct kl_group *group, struct kl_read *read);
 /* Ends a read after every successful kl_group_read_begin(). On KL_UNAVAILABLE the lease expired
  * during the read, and the caller must discard the data. */
@@ -226,25 +233,37 @@ KL_MUST_USE enum kl_status kl_group_read_stale(struct kl_group *group, struct kl
  * ago than that. The age grows with time, so call this last, just before ending the read. [any] */
 uint64_t kl_group_read_age_us(struct kl_group *group, const struct kl_read *read);
 
-/*
- * A request for a quorum read, which is linearizable without relying on clocks. First a majority
- * confirms, after the request, that it knows no later leader. From then on
- * kl_group_read_confirmed() at this node sees every write acknowledged before kl_group_confirm()
- * was called.
- */
+/* What a majority can prove about this node, without relying on clocks. */
+enum kl_round_proof {
+    /* This node leads the group, and has applied every write that was acknowledged before. */
+    KL_PROVE_LEADER = 1,
+    /* This node's replica of the metadata group has every write that was acknowledged before. */
+    KL_PROVE_METADATA = 2,
+};
+/* A call that waits for such proofs. */
 struct kl_confirm {
-    struct kl_mail mail;     /* must be the first member */
-    uint64_t give_up_us;     /* monotonic deadline; 0 = none */
-    uint64_t at_us;          /* internal */
-    uint64_t request, index; /* internal, for read_index.h */
-    /* Called once, on the group's thread, with KL_OK, KL_NOT_LEADER, KL_UNAVAILABLE or
-     * KL_TIMEOUT. */
+    struct kl_mail mail; /* must be the first member */
+    unsigned proofs;     /* a mask of enum kl_round_proof */
+    uint64_t give_up_us; /* monotonic deadline; 0 = none */
+    /* Called once, on any thread, with KL_OK, KL_NOT_LEADER, KL_UNAVAILABLE or KL_TIMEOUT. */
     void (*done)(struct kl_confirm *c, enum kl_status status);
     void *arg;
+    /* The remaining members are internal. */
+    struct kl_confirm *next;
+    struct kl_group *group;
+    uint64_t at_us, request, index;
+    enum kl_status status;
 };
-/* Asks a majority to confirm this leader. On KL_EXHAUSTED or KL_CLOSED, done is not called.
- * [any] */
+/* Asks a majority for c->proofs. done may be called before this returns; on KL_EXHAUSTED it is not
+ * called. [any] */
 KL_MUST_USE enum kl_status kl_group_confirm(struct kl_group *group, struct kl_confirm *c);
+/*
+ * Returns true if a write needs no KL_PROVE_METADATA, because it could not commit if this node had
+ * missed an acknowledged change of access. Such a change waits until the view lease of a silent node
+ * has ended. That leaves the metadata group's voters time to replace this leader, provided that they
+ * are also this group's voters and that enough of the lease remains. [any]
+ */
+bool kl_group_commit_proves_metadata(struct kl_group *group);
 /* Begins a read after a successful confirmation. End it with kl_group_read_local_end(). [any] */
 KL_MUST_USE enum kl_status kl_group_read_confirmed(struct kl_group *group, struct kl_read *read);
 

@@ -11,7 +11,8 @@
  *   space.c         full disks
  *   demand.c        whether clients are using the group
  *   read.c          the lease, reads, the gate
- *   fresh.c         the age of a replica's state, confirmation by a majority
+ *   fresh.c         the age of a replica's state
+ *   rounds.c        confirmation by a majority
  *   read_index.c    linearizable reads on a follower
  *   propagation.c   propagation barriers
  *   shred.c         erasing purged data from the disk
@@ -65,13 +66,12 @@ struct kl_ack {
     uint64_t node;
     /* send time of the newest AppendEntries that the node answered in this term */
     uint64_t sent_us;
-    uint64_t heard_us;     /* arrival time of the node's last reply */
-    uint64_t confirmed_us; /* send time of the newest Confirm that the node answered in this term */
-    uint64_t stamp;        /* timestamp in the node's last reply, to be echoed; 0 = none */
-    uint64_t stamped_us;   /* arrival time of that timestamp */
-    uint16_t capacity;     /* free log space that the node reported, in KiB */
-    uint64_t applied;      /* applied index that the node last reported */
-    bool wants_entry, withholds;        /* reported by the node; see shred.c and overdue.c */
+    uint64_t heard_us;           /* arrival time of the node's last reply */
+    uint64_t stamp;              /* timestamp in the node's last reply, to be echoed; 0 = none */
+    uint64_t stamped_us;         /* arrival time of that timestamp */
+    uint16_t capacity;           /* free log space that the node reported, in KiB */
+    uint64_t applied;            /* applied index that the node last reported */
+    bool wants_entry, withholds; /* reported by the node; see shred.c and overdue.c */
     bool reaches_fit, reaches_reliable; /* reported by the node; see placement.c */
     unsigned sync_ms;                   /* how long a sync takes, as the node last reported */
     enum kl_room room;                  /* store space that the node last reported */
@@ -209,12 +209,33 @@ struct kl_overdue {
     uint64_t since_us;     /* start of the time limit on withholding service */
 };
 
+/* The state of a replica that confirmation rounds use (rounds.c). */
+struct kl_round_facts {
+    uint64_t term, leader;
+    uint64_t last_index, applied; /* only in the metadata group, like voters_committed */
+    uint64_t voters[KL_NODES_MAX];
+    size_t voters_n;
+    bool voters_committed, ready;
+};
+/* A voter's answer to the newest round that it has answered. */
+struct kl_round_answer {
+    uint64_t round, term, last_index;
+};
+/* The lock of the rounds guards all but `joined`. Only the group's thread writes `facts`. */
+struct kl_round_state {
+    bool joined;
+    struct kl_round_facts facts;
+    struct kl_round_answer answers[KL_NODES_MAX]; /* in the order of facts.voters */
+    size_t waiting;                               /* number of calls with KL_PROVE_LEADER */
+};
+
 /* A follower's requests for a read index (read_index.c). */
 struct kl_read_index {
     struct kl_mailbox arrivals;
     struct kl_confirm *head, *last; /* the waiting reads, in order of arrival */
     uint64_t sent, answered;        /* numbers of the newest request and the newest answered one */
     uint64_t sent_us;
+    bool confirm;              /* a read that waits for the next request has KL_PROVE_LEADER */
     uint64_t leader;           /* the node that the waiting reads depend on */
     uint64_t committed;        /* highest commit index that a leader has sent */
     uint64_t visible;          /* highest index that a leader is known to have applied */
@@ -342,18 +363,14 @@ struct kl_group {
     struct kl_stall stall;
     struct kl_read_index read_index;
 
-    /* Stale reads, quorum reads and propagation barriers. */
+    /* Stale reads, confirmation rounds and propagation barriers. */
     /* random offset, so that echoes of an earlier process's timestamps are ignored */
     uint64_t stamp_base;
     struct kl_fresh_mark marks[KL_FRESH_MARKS_MAX];
     size_t marks_n;
     /* the state has every write acknowledged before this time; 0 = unknown */
     _Atomic uint64_t fresh_us;
-    struct kl_mailbox confirms;
-    struct kl_confirm *confirming, **confirming_tail; /* pending confirmations, ordered by at_us */
-    uint64_t confirming_us; /* arrival time of the newest pending confirmation */
-    uint64_t round_us;      /* when the last confirmation round was sent */
-    uint64_t requested_us;  /* when the last Confirm or AppendEntries was sent */
+    struct kl_round_state round;
     struct kl_mailbox propagations;
     struct kl_propagation *propagating;
     /* The members as last seen, and when a member was last removed (0 = never). */
@@ -510,13 +527,10 @@ void kl_group_gate_leave(struct kl_group *g);
 bool kl_group_gate_empty(struct kl_group *g);
 void kl_group_lease_drop(struct kl_group *g);
 void kl_group_lease_renew(struct kl_group *g);
-/* Returns true if this node holds the lease and does not withhold service. [any] */
-bool kl_group_serves_reads(struct kl_group *g);
 struct kl_ack *kl_group_ack(struct kl_group *g, uint64_t node);
-/* Returns the send time of the latest request that a majority of voters has answered in this term,
- * or 0. With `asked`, Confirm requests count too; they do not stop a node from voting, so they must
- * not extend the lease. */
-uint64_t kl_group_majority_us(struct kl_group *g, bool asked);
+/* Returns the send time of the latest AppendEntries that a majority of voters has answered in this
+ * term, or 0. */
+uint64_t kl_group_majority_us(struct kl_group *g);
 
 /* archive.c */
 void kl_group_archive_init(struct kl_group *g);
@@ -545,8 +559,16 @@ void kl_group_fresh_heard(struct kl_group *g, uint64_t commit,
                           const struct kl_message_extra *extra);
 /* Updates fresh_us. Call it after entries were applied or a majority has answered. */
 void kl_group_fresh_update(struct kl_group *g);
-void kl_group_confirm_step(struct kl_group *g);
-void kl_group_confirm_fail(struct kl_group *g);
+
+/* rounds.c */
+/* Publishes the replica's state. Call it before a Raft message is sent. */
+void kl_group_rounds_publish(struct kl_group *g);
+void kl_group_rounds_step(struct kl_group *g);
+/* Stops answering for the replica, and fails the calls that wait for it. */
+void kl_group_rounds_leave(struct kl_group *g);
+/* Sends a small message to several nodes. Unlike kl_group_send(), it needs no group. [any] */
+void kl_rounds_send(struct kl_rounds *r, const uint64_t *nodes, size_t nodes_n, uint16_t group,
+                    const ProtobufCMessage *message);
 void kl_group_on_confirm(struct kl_group *g, uint64_t from, const Kluis__Peer__Confirm *m);
 void kl_group_on_confirmed(struct kl_group *g, uint64_t from, const Kluis__Peer__Confirmed *m);
 
@@ -652,6 +674,13 @@ void kl_group_check_acked(struct kl_group *g, uint64_t node, const struct kl_mes
 
 /* status.c */
 void kl_group_publish(struct kl_group *g);
+
+/* Returns true if this node still leads, also between an event of libraft and the next step. */
+static inline bool kl_group_leads_now(const struct kl_group *g)
+{
+    return g->lead_term != 0 && g->raft.state == RAFT_LEADER &&
+           g->raft.current_term == g->lead_term;
+}
 
 /* Returns the election timeout in microseconds. */
 static inline uint64_t kl_group_timeout_us(const struct kl_group *g)

@@ -6,7 +6,8 @@
  * across restarts. From the send times of the messages that a majority has answered, the leader
  * therefore knows until when no other leader can be elected. The lease lasts for the shortest
  * election timeout minus a margin for clock drift. The leader checks its clock again after each
- * read, so a pause during the read cannot produce a stale answer.
+ * read, so a pause of the process cannot produce a stale answer. A pause of the whole machine stops
+ * the clock too, which is why reads also wait for a round (rounds.h) unless read_leases is on.
  *
  * Each node's promise uses its own configured timeout, which it announces in the handshake. A
  * process that starts with a shorter timeout than the previous process on its data directory first
@@ -103,7 +104,7 @@ static void insert(uint64_t *times, unsigned *n, uint64_t t)
     times[at] = t;
 }
 
-uint64_t kl_group_majority_us(struct kl_group *g, bool asked)
+uint64_t kl_group_majority_us(struct kl_group *g)
 {
     const struct raft_configuration *conf = &g->raft.configuration;
     uint64_t times[KL_NODES_MAX];
@@ -112,7 +113,6 @@ uint64_t kl_group_majority_us(struct kl_group *g, bool asked)
     for (unsigned i = 0; i < conf->n && n < KL_NODES_MAX; i++) {
         const struct raft_server *s = &conf->servers[i];
         const struct kl_ack *ack;
-        uint64_t t = 0;
 
         if (s->role != RAFT_VOTER) {
             continue;
@@ -122,10 +122,7 @@ uint64_t kl_group_majority_us(struct kl_group *g, bool asked)
             continue;
         }
         ack = kl_group_ack(g, s->id);
-        if (ack != NULL) {
-            t = asked && ack->confirmed_us > ack->sent_us ? ack->confirmed_us : ack->sent_us;
-        }
-        insert(times, &n, t);
+        insert(times, &n, ack == NULL ? 0 : ack->sent_us);
     }
     return n == 0 ? 0 : times[n / 2]; /* the latest time that a majority has reached */
 }
@@ -158,7 +155,7 @@ void kl_group_lease_renew(struct kl_group *g)
         kl_group_lease_drop(g);
         return;
     }
-    confirmed = kl_group_majority_us(g, false);
+    confirmed = kl_group_majority_us(g);
     if (confirmed == 0) {
         kl_group_lease_drop(g);
         return;
@@ -181,9 +178,9 @@ static bool lease_holds(struct kl_group *g)
     return atomic_load(&g->lease_until_us) > kl_group_now_us(g);
 }
 
-bool kl_group_serves_reads(struct kl_group *g)
+enum kl_status kl_group_may_read(struct kl_group *g)
 {
-    return lease_holds(g) && !kl_group_withholds(g);
+    return lease_holds(g) && !kl_group_withholds(g) ? KL_OK : leaderless(g);
 }
 
 /* The usual cause of a failure is a store that cannot reopen on a full disk. The status must be safe
@@ -208,9 +205,10 @@ enum kl_status kl_group_read_begin(struct kl_group *g, struct kl_read *read)
     }
     read->epoch = atomic_load(&g->epoch);
     read->applied = atomic_load(&g->applied);
-    if (!kl_group_serves_reads(g)) {
+    st = kl_group_may_read(g);
+    if (st != KL_OK) {
         kl_group_gate_leave(g);
-        return leaderless(g);
+        return st;
     }
     atomic_fetch_add(&g->demand.reads, 1);
     st = snapshot_take(g, read);

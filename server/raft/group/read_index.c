@@ -3,8 +3,9 @@
  *
  * The state must not be too old. After a read has arrived, the follower sends a numbered request to
  * the leader. The leader answers with its commit index, provided that it could serve a read itself,
- * and the follower waits until it has applied that index. An answer covers only the reads that
- * arrived before its request was sent.
+ * and the follower waits until it has applied that index. The leader holds the answer back until a
+ * majority has confirmed it (rounds.h), unless all the reads accept its lease. An answer covers only
+ * the reads that arrived before its request was sent.
  *
  * The state must not be too new either. A leader's reads see only what it has applied, and a leader
  * with a full disk commits entries that it cannot apply. A follower that showed such an entry would
@@ -15,34 +16,83 @@
  */
 #include "server/raft/group/read_index.h"
 
+#include "common/alloc.h"
 #include "server/raft/group/impl.h"
 
 /* ---- the leader ---- */
 
-void kl_group_on_read_index(struct kl_group *g, uint64_t from, const Kluis__Peer__ReadIndex *in)
+/* An answer that waits for a round. It may outlive its group. */
+struct answer {
+    struct kl_confirm confirm; /* must be the first member */
+    struct kl_rounds *rounds;
+    uint16_t group;
+    uint64_t to, id, index;
+};
+
+static void send_answer(const struct answer *a, bool agrees)
 {
     Kluis__Peer__ReadIndexResult body = KLUIS__PEER__READ_INDEX_RESULT__INIT;
     Kluis__Peer__Message m = KLUIS__PEER__MESSAGE__INIT;
 
-    body.id = in->id;
-    if (kl_group_serves_reads(g) && g->backlog == NULL &&
-        kl_group_has_member(&g->raft.configuration, from)) {
-        body.index = kl_group_applied(g);
-    }
-    if (body.index > in->commit) {
-        kl_group_send_commit(g, from);
-    }
+    body.id = a->id;
+    body.index = agrees ? a->index : 0;
     m.body_case = KLUIS__PEER__MESSAGE__BODY_READ_INDEX_RESULT;
     m.read_index_result = &body;
-    kl_group_send(g, from, KL_LANE_CONTROL, &m);
+    kl_rounds_send(a->rounds, &a->to, 1, a->group, &m.base);
+}
+
+static void round_ended(struct kl_confirm *c, enum kl_status status)
+{
+    send_answer((struct answer *)c, status == KL_OK);
+    kl_free(c);
+}
+
+/* Returns false if the answer cannot wait for a round. */
+static bool answer_after_round(struct kl_group *g, const struct answer *answer)
+{
+    struct answer *copy = kl_malloc(sizeof *copy);
+
+    if (copy == NULL) {
+        return false;
+    }
+    *copy = *answer;
+    copy->confirm = (struct kl_confirm){.proofs = KL_PROVE_LEADER,
+                                        .give_up_us = kl_group_now_us(g) + kl_group_timeout_us(g),
+                                        .done = round_ended};
+    if (kl_group_confirm(g, &copy->confirm) != KL_OK) {
+        kl_free(copy);
+        return false;
+    }
+    return true;
+}
+
+void kl_group_on_read_index(struct kl_group *g, uint64_t from, const Kluis__Peer__ReadIndex *in)
+{
+    const struct answer answer = {.rounds = g->options.rounds,
+                                  .group = g->options.id,
+                                  .to = from,
+                                  .id = in->id,
+                                  .index = kl_group_applied(g)};
+
+    if (kl_group_may_read(g) != KL_OK || g->backlog != NULL ||
+        !kl_group_has_member(&g->raft.configuration, from)) {
+        send_answer(&answer, false);
+        return;
+    }
+    if (answer.index > in->commit) {
+        kl_group_send_commit(g, from);
+    }
+    if (!in->confirm || !answer_after_round(g, &answer)) {
+        send_answer(&answer, !in->confirm);
+    }
 }
 
 /* ---- the follower ---- */
 
-/* Returns how long a read may wait: the longest supported round trip, and one heartbeat. */
+/* Returns how long a read may wait: two of the longest supported round trips, and one heartbeat. */
 static uint64_t wait_max_us(const struct kl_group *g)
 {
-    return kl_group_timeout_us(g) / 4 + (uint64_t)g->options.tick_ms * 1000;
+    return kl_group_timeout_us(g) / 2 + (uint64_t)g->options.tick_ms * 1000;
 }
 
 static struct kl_confirm *next_of(const struct kl_confirm *c)
@@ -62,6 +112,7 @@ static void take_arrivals(struct kl_read_index *r)
     for (; c != NULL; c = next_of(c)) {
         c->request = r->sent + 1;
         c->index = 0;
+        r->confirm |= (c->proofs & KL_PROVE_LEADER) != 0;
         r->last = c;
     }
 }
@@ -135,14 +186,16 @@ static void send_request(struct kl_group *g, uint64_t now)
     Kluis__Peer__ReadIndex body = KLUIS__PEER__READ_INDEX__INIT;
     Kluis__Peer__Message m = KLUIS__PEER__MESSAGE__INIT;
 
-    if (r->answered < r->sent && now < r->sent_us + KL_CONFIRM_GAP_US) {
-        kl_group_due(g, r->sent_us + KL_CONFIRM_GAP_US);
+    if (r->answered < r->sent && now < r->sent_us + KL_ROUND_GAP_US) {
+        kl_group_due(g, r->sent_us + KL_ROUND_GAP_US);
         return;
     }
     r->sent++;
     r->sent_us = now;
     body.id = g->stamp_base + r->sent;
     body.commit = g->raft.commit_index;
+    body.confirm = r->confirm;
+    r->confirm = false;
     m.body_case = KLUIS__PEER__MESSAGE__BODY_READ_INDEX;
     m.read_index = &body;
     kl_group_send(g, r->leader, KL_LANE_CONTROL, &m);

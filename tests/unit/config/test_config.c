@@ -164,7 +164,7 @@ static const struct bad bad[] = {
      "2: nane: unknown key in [cluster]; the allowed keys are name, geography, subscription, "
      "day_ms, test_cluster, "
      "election_timeout_ms, failback_after, shred_within, verify_interval, emergency_reads, "
-     "rsa1_5, domain"},
+     "read_leases, rsa1_5"},
     {CLUSTER "workers = 3\n", "5: workers: unknown key in [cluster]"},
     {CLUSTER "name = d\n", "5: name: this key appears twice in [cluster]"},
     {CLUSTER CLUSTER, "5: cluster: this section appears twice"},

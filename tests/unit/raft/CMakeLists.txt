@@ -8,6 +8,7 @@ kluis_unit(test_raft_group test_group.c test_acknowledged.c test_member.c test_l
 # These cases measure what happens within one round trip, so they need a quiet machine.
 kluis_unit(test_raft_long_link test_long_link.c LINK raft_lab kl_raft)
 set_tests_properties(test_raft_long_link PROPERTIES RUN_SERIAL ON)
+kluis_unit(test_raft_rounds test_rounds.c LINK raft_lab kl_raft)
 kluis_unit(test_raft_demand test_demand.c LINK raft_lab kl_raft)
 kluis_unit(test_raft_offline test_offline.c LINK kl_raft)
 kluis_unit(test_raft_stream test_stream.c LINK raft_lab kl_raft)

@@ -15,6 +15,7 @@ struct packet {
     struct packet *next;
     unsigned from, to;
     enum kl_lane lane;
+    bool of_round;
     uint64_t due_us;
     struct kl_buf message;
 };
@@ -49,11 +50,17 @@ static void time_passes(struct lab *lab)
     lab->now_us += passed > JUMP_MAX_US ? JUMP_MAX_US : passed;
 }
 
+/* Returns the lab's time without the pauses of the node's machine. */
+static uint64_t running_us(const struct lab_node *n)
+{
+    return (n->paused_us != 0 ? n->paused_us : n->lab->now_us) - n->lost_us;
+}
+
 static raft_time io_time(struct raft_io *io)
 {
     struct lab_node *n = (struct lab_node *)(void *)((char *)io - offsetof(struct lab_node, io));
 
-    return n->lab->now_us / 1000;
+    return running_us(n) / 1000;
 }
 
 /* ---- a store that can refuse writes ---- */
@@ -211,7 +218,7 @@ static uint64_t node_mono_us(void *ctx)
 {
     struct lab_node *n = ctx;
 
-    return n->lab->now_us + n->lab->skew_us[n->id];
+    return running_us(n) + n->lab->skew_us[n->id];
 }
 
 static uint64_t node_wall_ms(void *ctx)
@@ -221,13 +228,11 @@ static uint64_t node_wall_ms(void *ctx)
     return n->no_time ? 0 : kl_real_clock.wall_ms(kl_real_clock.ctx) + n->lab->later_ms;
 }
 
-static void host_send(void *ctx, struct kl_group *group, uint64_t to, enum kl_lane lane,
-                      struct kl_bytes message)
+static void packet_send(struct lab_node *n, uint64_t to, enum kl_lane lane, bool of_round,
+                        struct kl_bytes message)
 {
-    struct lab_node *n = ctx;
     struct packet *p;
 
-    (void)group;
     if (to == 0 || to > LAB_NODES) {
         return;
     }
@@ -235,12 +240,32 @@ static void host_send(void *ctx, struct kl_group *group, uint64_t to, enum kl_la
     p->from = n->id;
     p->to = (unsigned)to;
     p->lane = lane;
+    p->of_round = of_round;
     p->due_us = n->lab->now_us + n->lab->delay_ms * 1000ull;
     p->message = KL_BUF(KL_PEER_MESSAGE_MAX);
     CHECK_OK(kl_buf_put(&p->message, message.ptr, message.len));
     *n->lab->packets_tail = p;
     n->lab->packets_tail = &p->next;
     n->lab->woken = true;
+}
+
+static void host_send(void *ctx, struct kl_group *group, uint64_t to, enum kl_lane lane,
+                      struct kl_bytes message)
+{
+    (void)group;
+    packet_send(ctx, to, lane, false, message);
+}
+
+static void rounds_send(void *ctx, uint64_t to, uint16_t group, struct kl_bytes message)
+{
+    struct lab_node *n = ctx;
+
+    if (group != KL_ROUND_FRAMES) {
+        packet_send(n, to, KL_LANE_CONTROL, false, message);
+    } else if (n->lab->rounds_to_deliver != 0) {
+        n->lab->rounds_to_deliver--;
+        packet_send(n, to, KL_LANE_CONTROL, true, message);
+    }
 }
 
 static void host_post(void *ctx, struct kl_group *group, void (*fn)(void *arg), void *arg)
@@ -336,9 +361,13 @@ static void packets_deliver(struct lab *lab)
             lab->packets_tail = &p->next;
             continue;
         }
-        if (!lab->cut[p->from][p->to] && to->group != NULL && !to->closed &&
-            (lab->filter == NULL || lab->filter(lab, p->from, p->to, p->lane, &p->message))) {
-            kl_group_receive(to->group, p->from, kl_buf_bytes(&p->message));
+        if (!lab->cut[p->from][p->to] && to->group != NULL && !to->closed) {
+            if (p->of_round) {
+                kl_rounds_receive(to->rounds, p->from, kl_buf_bytes(&p->message));
+            } else if (lab->filter == NULL ||
+                       lab->filter(lab, p->from, p->to, p->lane, &p->message)) {
+                kl_group_receive(to->group, p->from, kl_buf_bytes(&p->message));
+            }
         }
         kl_buf_wipe(&p->message);
         kl_free(p);
@@ -400,6 +429,7 @@ struct lab *lab_new(void)
     lab->posts_tail = &lab->posts;
     lab->packets_tail = &lab->packets;
     lab->now_us = 1000000000;
+    lab->rounds_to_deliver = UINT64_MAX;
     lab->real_us = kl_real_clock.mono_us(kl_real_clock.ctx);
     CHECK_EQ(uv_loop_init(&lab->loop), 0);
     CHECK_EQ(uv_prepare_init(&lab->loop, &lab->prepare), 0);
@@ -415,6 +445,10 @@ struct lab *lab_new(void)
         n->id = i;
         (void)snprintf(n->dir, sizeof n->dir, "%s/n%u", dir, i);
         lab->clocks[i] = (struct kl_clock){n, node_mono_us, node_wall_ms};
+        CHECK_OK(kl_rounds_new(
+            &(struct kl_rounds_options){
+                .node_id = i, .clock = &lab->clocks[i], .ctx = n, .send = rounds_send},
+            &n->rounds));
     }
     return lab;
 }
@@ -497,7 +531,8 @@ enum kl_status lab_node_start(struct lab *lab, unsigned id, unsigned voters)
     char addresses[LAB_NODES][16];
     char err[512] = "";
     struct kl_group_options o = {
-        .id = 1,
+        .id = lab->metadata ? 0 : 1,
+        .rounds = n->rounds,
         .node_id = id,
         .dir = n->dir,
         .election_timeout_ms = LAB_ELECTION_MS,
@@ -567,6 +602,16 @@ void lab_cut(struct lab *lab, unsigned a, unsigned b, bool cut)
     lab->cut[b][a] = cut;
 }
 
+void lab_pause_machine(struct lab *lab, unsigned id, bool paused)
+{
+    struct lab_node *n = &lab->nodes[id];
+
+    if (!paused) {
+        n->lost_us += lab_now_us(lab) - n->paused_us;
+    }
+    n->paused_us = paused ? lab_now_us(lab) : 0;
+}
+
 void lab_isolate(struct lab *lab, unsigned id, bool cut)
 {
     for (unsigned i = 1; i <= LAB_NODES; i++) {
@@ -580,6 +625,7 @@ void lab_free(struct lab *lab)
 {
     for (unsigned i = 1; i <= LAB_NODES; i++) {
         lab_node_stop(lab, i);
+        kl_rounds_free(lab->nodes[i].rounds);
     }
     uv_close((uv_handle_t *)&lab->prepare, NULL);
     uv_close((uv_handle_t *)&lab->idle, NULL);

@@ -11,6 +11,7 @@
 #define KL_TEST_LAB_H
 
 #include "server/raft/group/impl.h"
+#include "server/raft/group/rounds.h"
 #include "tests/lib/test.h"
 
 #include <raft/uv.h>
@@ -26,6 +27,9 @@ struct lab_node {
     struct raft_io io;
     struct raft_uv_transport transport;
     struct kl_group *group; /* NULL while the node is down */
+    struct kl_rounds *rounds;
+    uint64_t paused_us; /* when the node's machine was paused; 0 = it runs */
+    uint64_t lost_us;   /* the duration of all earlier pauses */
     bool closed;
     _Atomic bool full;       /* the node's store refuses writes */
     _Atomic bool unreadable; /* the node's store fails as if it could not be reopened */
@@ -57,6 +61,9 @@ struct lab {
     struct lab_node nodes[LAB_NODES + 1];
     bool cut[LAB_NODES + 1][LAB_NODES + 1];
     unsigned delay_ms;
+    bool metadata; /* the group is the metadata group; set it before a node starts */
+    /* How many more messages of rounds may be sent. The filter does not see them. */
+    uint64_t rounds_to_deliver;
     bool woken;
     uint64_t now_us, real_us;
     uint64_t stopped_until_us;       /* now_us does not advance before this real time */
@@ -83,6 +90,8 @@ KL_MUST_USE enum kl_status lab_node_start(struct lab *lab, unsigned id, unsigned
 /* Shuts the node down cleanly. */
 void lab_node_stop(struct lab *lab, unsigned id);
 void lab_cut(struct lab *lab, unsigned a, unsigned b, bool cut);
+/* Stops the node's monotonic clock, or lets it continue from where it stopped. */
+void lab_pause_machine(struct lab *lab, unsigned id, bool paused);
 /* Cuts or restores all links to and from the node. */
 void lab_isolate(struct lab *lab, unsigned id, bool cut);
 

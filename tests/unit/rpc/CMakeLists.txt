@@ -26,7 +26,7 @@ kluis_unit(test_rpc_lifetimes
 kluis_unit(test_rpc_certificate_rules objects/test_exportable.c objects/test_certificate_names.c LINK rpc_fixture rpc_fake_group rpc_certificate_steps ${libraries})
 kluis_unit(test_rpc_restores test_backup_races.c objects/test_inherited.c
            LINK rpc_fixture rpc_fake_group rpc_people rpc_certificate_steps rpc_vault_file ${libraries})
-kluis_unit(test_rpc_access access/test_grants.c access/test_signing_keys.c
+kluis_unit(test_rpc_access access/test_confirm.c access/test_grants.c access/test_signing_keys.c
            LINK rpc_fixture rpc_fake_group rpc_people rpc_certificate_steps ${libraries})
 kluis_unit(test_rpc_pending objects/test_pending.c LINK rpc_fixture rpc_fake_group rpc_delayed rpc_certificate_steps ${libraries})
 kluis_unit(test_rpc_roles access/test_roles.c access/test_purge_table.c access/test_written.c LINK rpc_fixture rpc_fake_group rpc_people ${libraries})

@@ -2,6 +2,7 @@
  * Tests the dispatcher on real single-node groups, with libraft, LevelDB and threads. The behaviour
  * that other tests show on in-memory groups must also hold here, including after a restart.
  */
+#include "server/raft/group/rounds.h"
 #include "server/raft/host_uv.h"
 #include "server/rpc/transport/envelope.h"
 #include "tests/lib/test.h"
@@ -29,6 +30,7 @@ struct node {
     struct kl_audit *audit;
     struct kl_dispatch *dispatch;
     struct kl_peers *peers;
+    struct kl_rounds *rounds;
 };
 
 static const struct kl_node_layout *view_layout(void *ctx)
@@ -198,6 +200,7 @@ static void open_group(struct node *n, size_t i, bool first)
         .bootstrap = first ? &voter : NULL,
         .bootstrap_n = 1,
         .peers = &n->peers,
+        .rounds = n->rounds,
         .ctx = n,
         .fatal = on_fatal,
     };
@@ -255,6 +258,8 @@ static void node_open(struct node *n, bool first, struct kl_seal *seal,
         .clock = view_clock,
         .confirm_time = view_confirm_time,
     };
+    CHECK_OK(kl_rounds_new(&(struct kl_rounds_options){.node_id = 1, .clock = &kl_real_clock},
+                           &n->rounds));
     for (size_t i = 0; i < GROUPS; i++) {
         open_group(n, i, first);
     }
@@ -278,6 +283,7 @@ static void node_close(struct node *n)
         kl_host_uv_stop(n->hosts[i]);
     }
     kl_dispatch_free(n->dispatch);
+    kl_rounds_free(n->rounds);
     kl_pool_free(n->pool);
     kl_audit_free(n->audit);
 }

@@ -103,14 +103,15 @@ TEST(read, stale_directory)
     fix_free(f);
 }
 
-/* Only a quorum read makes the leader contact a majority, and a failure to reach one is returned to
- * the caller. */
+/* With read_leases, only a quorum read makes the leader contact a majority. A failure to reach one
+ * is returned to the caller. */
 TEST(read, quorum)
 {
     struct fix *f = with_secret();
     uint64_t rounds = fake_store_confirms(f->stores[1]);
     struct answer a;
 
+    kl_dispatch_set_read_leases(f->nodes[0].dispatch, true);
     a = read_as(f, 1, "vault", QUORUM, 0);
     CHECK_STATUS(a.st, KL_OK);
     CHECK_EQ(a.reply->age_ms, 0);
