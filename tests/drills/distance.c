@@ -1,6 +1,6 @@
 /*
- * Measures how the network delay between sites affects writes. It compares the latency of one
- * client's set with the round-trip time, and the throughput of 64 clients with that of sites
+ * Measures how the network delay between sites affects calls. It compares the latency of one
+ * client's set and get with the round-trip time, and the sets of 64 clients with those of sites
  * without delay. Each client has first one and then eight calls in progress.
  */
 #include "common/names.h"
@@ -87,6 +87,40 @@ static struct outcome measure(struct cluster *c, unsigned clients, unsigned call
     return read_log(log);
 }
 
+/* Returns the median latency of one client's gets, or 0 if a call fails. */
+static uint64_t median_get_us(struct kluis_client *client)
+{
+    enum { GETS = 100 };
+    uint64_t latencies[GETS];
+
+    if (kluis_secret_set(client, "distance", "read", "x", 1, NULL, CALL_MS, NULL) != KLUIS_OK) {
+        return 0;
+    }
+    for (size_t i = 0; i < GETS; i++) {
+        const uint64_t began_us = harness_now_us();
+        struct kluis_secret *secret = NULL;
+
+        if (kluis_secret_get(client, "distance", "read", NULL, CALL_MS, &secret) != KLUIS_OK) {
+            return 0;
+        }
+        latencies[i] = harness_now_us() - began_us;
+        kluis_secret_free(secret);
+    }
+    qsort(latencies, GETS, sizeof *latencies, drill_compare_u64);
+    return latencies[GETS / 2];
+}
+
+static bool latency(const char *call, uint64_t median_us)
+{
+    const uint64_t percent = median_us / (10 * ROUND_TRIP_MS);
+
+    printf("%s by 1 client with a round trip of %d ms: median %.2f ms, %llu %% of the round trip "
+           "(limit %d %%)\n",
+           call, ROUND_TRIP_MS, (double)median_us / 1000, (unsigned long long)percent,
+           LATENCY_PERCENT_MAX);
+    return median_us != 0 && percent <= LATENCY_PERCENT_MAX;
+}
+
 static struct cluster *make(struct kluis_client **client)
 {
     const struct kluis_vault_options vault = {.location = "west"};
@@ -138,7 +172,7 @@ bool drill_distance(void)
     struct kluis_client *client = NULL;
     struct outcome near[2], far[2], one;
     struct cluster *c;
-    uint64_t latency;
+    uint64_t get_us;
     bool ok;
 
     site_netns.up();
@@ -148,17 +182,14 @@ bool drill_distance(void)
     site_rule("* * delay_us=%d", ROUND_TRIP_MS * 1000 / 2);
     harness_sleep_ms(1000);
     one = measure(c, 1, 1, "one");
+    get_us = median_get_us(client);
     far[0] = measure(c, CLIENTS, 1, "far");
     far[1] = measure(c, CLIENTS, CALLS, "far-more");
     kluis_close(client);
     cluster_free(c);
     site_netns.down();
-    latency = one.median_us / (10 * ROUND_TRIP_MS);
-    ok = one.median_us != 0 && latency <= LATENCY_PERCENT_MAX;
-    printf("set by 1 client with a round trip of %d ms: median %.2f ms, %llu %% of the round trip "
-           "(limit %d %%)\n",
-           ROUND_TRIP_MS, (double)one.median_us / 1000, (unsigned long long)latency,
-           LATENCY_PERCENT_MAX);
+    ok = latency("set", one.median_us);
+    ok = latency("get", get_us) && ok;
     ok = rates(1, near[0], far[0]) && ok;
     return rates(CALLS, near[1], far[1]) && ok;
 }
