@@ -166,13 +166,6 @@ int kl_cli_key_create(struct kl_cli *cli)
     return finish(cli, st, key);
 }
 
-/* Returns true if the last call failed because the cluster cannot store HSM keys at all. */
-static bool has_no_hsm(enum kluis_status st)
-{
-    return st == KLUIS_UNIMPLEMENTED || st == KLUIS_QUORUM ||
-           strcmp(kluis_last_reason(), "HSM_NOT_CONFIGURED") == 0;
-}
-
 static bool is_as_given(const struct kluis_key_options *given, const struct kluis_key *key)
 {
     bool hsm = false;
@@ -182,26 +175,20 @@ static bool is_as_given(const struct kluis_key_options *given, const struct klui
            (given->curve == NULL || kl_key_curve_of(given->curve) == kl_key_curve_of(key->curve));
 }
 
-/* Imports a key file. With --protection hsm and no HSM in the cluster, it falls back to a software
- * key, as earlier releases did. Giving --kty disables that fallback. */
 static enum kluis_status import_file(struct kl_cli *cli, struct kl_bytes file, const char *password,
                                      struct kluis_key **out)
 {
     const char *vault = kl_cli_vault_of(cli);
     const char *name = kl_cli_name_of(cli);
-    const bool insists = cli->args.given[KL_OPT_KTY];
     struct kluis_key_options options = options_of(cli);
     bool hsm = false;
     enum kluis_status st;
 
     (void)kl_key_type_of(options.type, &hsm);
-    options.type = insists ? options.type : NULL;
+    options.type = cli->args.given[KL_OPT_KTY] ? options.type : NULL;
     if (hsm) {
-        st = kluis_key_import_hsm(cli->client, vault, name, file.ptr, file.len, password, &options,
-                                  0, out);
-        if (insists || !has_no_hsm(st)) {
-            return st;
-        }
+        return kluis_key_import_hsm(cli->client, vault, name, file.ptr, file.len, password,
+                                    &options, 0, out);
     }
     st = kluis_key_import_checked(cli->client, vault, name, file.ptr, file.len, password, &options,
                                   0, out);
@@ -210,12 +197,6 @@ static enum kluis_status import_file(struct kl_cli *cli, struct kl_bytes file, c
             kl_cli_complain(cli, KL_CLI_PARTIAL,
                             "the key was imported, but its type or curve differs from --kty or "
                             "--curve; the node runs an earlier release, which does not check them");
-    }
-    if (hsm && st == KLUIS_OK) {
-        kl_cli_warn(cli,
-                    "kluis: warning: the cluster cannot store HSM keys, so the key was imported as "
-                    "a software key; give --kty %s-HSM to make this an error\n",
-                    (*out)->type);
     }
     return st;
 }

@@ -312,9 +312,9 @@ static void check_without_token(struct tokens *t)
     CHECK_EQ(kluis_key_get(t->client, VAULT, "hard", NULL, CALL_MS, &key), KLUIS_OK);
     kluis_key_free(key);
     CHECK_EQ(sign(t, "soft"), KLUIS_OK);
-    /* Without an HSM, the import behaves as in the earlier release that had no HSM support. */
-    check_import(t, (const char *[]){"--pem-file", pem_file(path), "--protection", "hsm"}, 0,
-                 "\"EC\"");
+    /* Without an HSM, an import that asks for one stores no software key. */
+    check_import(t, (const char *[]){"--pem-file", pem_file(path), "--protection", "hsm"}, 1,
+                 "no token is configured");
     check_import(t, (const char *[]){"--pem-file", path, "--kty", "EC-HSM"}, 1,
                  "no token is configured");
 }
