@@ -24,7 +24,7 @@ kluis_library(kl_cli
   agent/agent.c agent/config.c agent/content.c agent/install.c agent/process.c agent/supervise.c agent/watch.c
   archive/chain.c archive/list.c archive/run.c
   backup/backup.c backup/cluster_backup.c backup/job.c backup/recovery.c backup/rehearse.c
-  backup/origin.c backup/prune.c backup/restore_objects.c backup/run.c
+  backup/object_backup.c backup/origin.c backup/prune.c backup/restore_objects.c backup/run.c
   agent/certificate.c agent/exec.c agent/family.c agent/pid_file.c agent/template.c bulk/member.c bulk/spellings.c
   bulk/dotenv.c bulk/folder.c bulk/items.c bulk/naming.c bulk/secret_file.c bulk/template.c
   bulk/transfer.c bulk/variables.c

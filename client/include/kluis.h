@@ -293,6 +293,13 @@ struct kluis_blob {
     uint8_t *data;
     size_t len;
     uint32_t version_count;
+    /*
+     * The cluster's recovery file, without which the backup is lost with the cluster. Store it with
+     * the backup. Its length is 0 if the node runs an earlier release.
+     */
+    uint8_t *recovery_file;
+    size_t recovery_file_len;
+    bool key_saved; /* The cluster knows of an outside copy of the backup's key. */
 };
 
 /* Wipes and frees the backup of an object. Accepts NULL. */

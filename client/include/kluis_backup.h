@@ -3,9 +3,9 @@
  * file.
  *
  * A backup is an encrypted snapshot of a vault: all objects and versions, deleted objects with
- * their dates, access policies, contacts and issuers. It can be restored only by a cluster in the
- * same geography, into a vault of the same subscription. The library's memory use does not depend
- * on the size of the backup.
+ * their dates, access policies, contacts, issuers and signing requests. It can be restored only by a
+ * cluster in the same geography, into a vault of the same subscription. The library's memory use
+ * does not depend on the size of the backup.
  */
 #ifndef KLUIS_BACKUP_H
 #define KLUIS_BACKUP_H
@@ -72,7 +72,8 @@ struct kluis_backup_options { /* NULL or all zero selects the defaults. */
  * is in PATH.part. A later call for the same vault within an hour resumes that file; the backup
  * then still reflects the time of the first call. Returns KLUIS_ALREADY_EXISTS or KLUIS_IO for
  * problems with the files, and KLUIS_EXHAUSTED if too many backups are in progress in the
- * vault's Raft group. Free *out with kluis_backup_free(); out may be NULL. */
+ * vault's Raft group. Free *out with kluis_backup_free(); out may be NULL. Another cluster also
+ * needs the recovery file, which kluis operator export-recovery writes. */
 KLUIS_API enum kluis_status kluis_vault_backup(struct kluis_client *client, const char *vault,
                                                const char *path,
                                                const struct kluis_backup_options *options,

@@ -293,6 +293,7 @@ void kluis_blob_free(struct kluis_blob *blob)
     if (blob != NULL) {
         kl_wipe(blob->data, blob->len);
         kl_free(blob->data);
+        kl_free(blob->recovery_file);
         kl_free(blob);
     }
 }

@@ -142,6 +142,10 @@ pkcs11_pin_file = n{n}/pin
                               text=True)
 
     def reseal_to_hsm(self, options=""):
+        """First gives the nodes a new backup key, as the manual asks."""
+        key = os.urandom(32).hex()
+        for n in NODES:
+            Path(f"n{n}/geography").write_text(key + "\n")
         Path("proof").write_text(self.kluisd("--operator-token", "seal"))
         return self.attempt(f"operator reseal --provider pkcs11 --proof-file proof {options}")
 

@@ -53,17 +53,6 @@ static int refuse_pipe(struct kl_cli *cli, const char *path)
                                   : KL_CLI_OK;
 }
 
-void kl_cli_backup_resumed(const struct kl_cli *cli, const char *path,
-                           const struct kluis_backup *backup)
-{
-    if (backup->resumed) {
-        kl_cli_warn(cli,
-                    "kluis: resumed an interrupted backup, so it lacks changes made after that "
-                    "backup began; delete %s.part beforehand to start a fresh one\n",
-                    path);
-    }
-}
-
 void kl_cli_backup_revoked(const struct kl_cli *cli, const char *path, uint64_t objects)
 {
     if (objects != 0) {
@@ -124,7 +113,6 @@ int kl_cli_vault_backup(struct kl_cli *cli)
     struct kluis_backup *backup = NULL;
     struct activity activity;
     enum kluis_status st;
-    json_t *result;
     int code = refuse_pipe(cli, path);
 
     code = code == KL_CLI_OK ? kl_cli_may_write(cli, path, options.replace) : code;
@@ -138,11 +126,12 @@ int kl_cli_vault_backup(struct kl_cli *cli)
     if (st != KLUIS_OK) {
         return kl_cli_backup_failed(cli, st);
     }
-    kl_cli_backup_resumed(cli, path, backup);
-    kl_cli_recovery_warn(cli, backup->vault);
-    result = kl_cli_backup_json(path, backup);
+    code = kl_cli_recovery_beside(cli, backup->vault, path);
+    if (code == KL_CLI_OK) {
+        code = print(cli, kl_cli_backup_json(path, backup));
+    }
     kluis_backup_free(backup);
-    return print(cli, result);
+    return code;
 }
 
 int kl_cli_vault_restore(struct kl_cli *cli)

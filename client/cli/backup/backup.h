@@ -12,15 +12,20 @@
  * cluster/backup if `vault` is NULL. *path receives the file's path, valid until the command ends,
  * or NULL if a node's release is too old to export it. */
 int kl_cli_recovery_keep(struct kl_cli *cli, const char *vault, const char *dir, const char **path);
+/* Updates the recovery file beside the vault backup `backup`, which has just been written. */
+int kl_cli_recovery_beside(struct kl_cli *cli, const char *vault, const char *backup);
+/* Stores the recovery file `bytes` in `dir`, and sets *path. *seen starts at 0. If it changes, the
+ * directory has a newer file, so fetch the bytes again and repeat the call. */
+int kl_cli_recovery_store(struct kl_cli *cli, const char *dir, struct kl_bytes bytes,
+                          uint64_t *seen, const char **path);
+/* Finds the directory that holds the file `path`, or the target of that symbolic link. */
+int kl_cli_directory_of(struct kl_cli *cli, const char *path, const char **dir);
 
 /* ---- backup.c: output and messages about backup files ---- */
 /* Reports a failure like kl_cli_failed(), but maps KLUIS_IO to the exit code for local I/O errors
  * and KLUIS_NOT_ALLOWED to the one for conflicts. */
 int kl_cli_backup_failed(struct kl_cli *cli, enum kluis_status st);
 json_t *kl_cli_backup_json(const char *path, const struct kluis_backup *backup);
-/* Warns if the backup at `path` resumed an interrupted one, and so holds an older state. */
-void kl_cli_backup_resumed(const struct kl_cli *cli, const char *path,
-                           const struct kluis_backup *backup);
 /* Warns that `objects` objects in the backup file are revoked and will not be restored. Does
  * nothing if that number is 0. */
 void kl_cli_backup_revoked(const struct kl_cli *cli, const char *path, uint64_t objects);

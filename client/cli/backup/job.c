@@ -194,6 +194,13 @@ enum kluis_status kl_cli_job_backup(struct kl_cli *cli, const char *vault, const
 
     transfer_begin(&t, cli, options);
     st = kluis_vault_backup(cli->client, vault, path, &t.options, out);
+    /* A resumed backup lacks the changes since its first attempt, so a current one replaces it. */
+    if (st == KLUIS_OK && (*out)->resumed) {
+        kluis_backup_free(*out);
+        *out = NULL;
+        t.options.replace = true;
+        st = kluis_vault_backup(cli->client, vault, path, &t.options, out);
+    }
     if (st != KLUIS_OK && kl_cli_job_cancelled(&t.job)) {
         report_cancel(cli, kluis_vault_backup_cancel(cli->client, vault, path),
                       "no backup was written",

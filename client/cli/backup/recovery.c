@@ -63,8 +63,17 @@ static int check_existing(struct kl_cli *cli, const char *path, struct kl_bytes 
                            path);
 }
 
-static int store(struct kl_cli *cli, const char *dir, struct kl_bytes bytes, uint64_t *seen,
-                 const char **path)
+int kl_cli_directory_of(struct kl_cli *cli, const char *path, const char **dir)
+{
+    const int code = kl_cli_follow(cli, path, &path);
+    const char *slash = strrchr(path, '/');
+
+    *dir = slash == NULL ? "." : kl_cli_copy_text(cli, path, (size_t)(slash - path));
+    return code;
+}
+
+int kl_cli_recovery_store(struct kl_cli *cli, const char *dir, struct kl_bytes bytes,
+                          uint64_t *seen, const char **path)
 {
     struct kl_recovery_file file;
     char id[KL_ID_HEX_LEN + 1];
@@ -86,6 +95,9 @@ static int store(struct kl_cli *cli, const char *dir, struct kl_bytes bytes, uin
         return kl_cli_complain(cli, KL_CLI_LOCAL_IO, "cannot write %s: %s", *path, strerror(errno));
     }
     code = check_existing(cli, *path, bytes, &file, seen, &replace);
+    if (code == KL_CLI_OK && replace) {
+        code = kl_cli_set_access(cli, fd, *path, kl_cli_file_access(cli));
+    }
     if (code == KL_CLI_OK && replace) {
         code = ftruncate(fd, 0) == 0 && kl_os_write_all(fd, bytes) && fsync(fd) == 0
                    ? kl_cli_rename(cli, next, *path)
@@ -136,7 +148,7 @@ static int fetch_and_store(struct kl_cli *cli, const char *vault, const char *di
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
-    code = store(cli, dir, kl_bytes_of(r->file.data, r->file.len), seen, path);
+    code = kl_cli_recovery_store(cli, dir, kl_bytes_of(r->file.data, r->file.len), seen, path);
     if (code == KL_CLI_OK && *seen == before) {
         report_saved(cli, vault, r);
     }
@@ -155,6 +167,22 @@ int kl_cli_recovery_keep(struct kl_cli *cli, const char *vault, const char *dir,
         code = fetch_and_store(cli, vault, dir, &seen, path);
     } while (code == KL_CLI_OK && seen != before);
     return code;
+}
+
+/* The file is fetched after the backup, so that it has the key even if one was rotated meanwhile. */
+int kl_cli_recovery_beside(struct kl_cli *cli, const char *vault, const char *backup)
+{
+    const char *dir = NULL;
+    const char *path = NULL;
+    int code = kl_cli_directory_of(cli, backup, &dir);
+
+    if (code == KL_CLI_OK) {
+        code = kl_cli_recovery_keep(cli, vault, dir, &path);
+    }
+    return code == KL_CLI_OK
+               ? code
+               : kl_cli_complain(cli, code,
+                                 "%s was written, but the recovery file may lack its key", backup);
 }
 
 /* ---- commands ---- */

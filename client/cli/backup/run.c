@@ -2,7 +2,7 @@
  * Implements `kluis backup run`, which is meant for a timer. It backs up each vault to its own file
  * in a directory and removes old backups.
  *
- * A backup in progress is named .kluis-NAME.part, and the next run resumes it. When complete it
+ * A backup in progress is named .kluis-NAME.part. When complete it
  * becomes .kluis-NAME, and is then renamed to include its time: NAME-20261222T164612Z.vault. Files
  * with other names are left alone, except for the cluster's recovery file (recovery.c). No backup
  * replaces a file, and prune.h says which old ones are removed.
@@ -324,17 +324,6 @@ static bool show(void *arg, uint64_t objects, uint64_t versions, uint64_t bytes)
     return true;
 }
 
-static int keep_recovery(const struct run *r, const char *vault, const char *named)
-{
-    const char *recovery = NULL;
-    const int code = kl_cli_recovery_keep(r->cli, vault, r->dir, &recovery);
-
-    return code == KL_CLI_OK
-               ? code
-               : kl_cli_complain(r->cli, code,
-                                 "%s was written, but the recovery file may lack its key", named);
-}
-
 /*
  * Renames a new backup to its final name. Old backups are removed only after the recovery file has
  * been updated with the new backup's key, and only if the vault's creation time is known.
@@ -353,7 +342,7 @@ static int finish(const struct run *r, const char *path, const struct kluis_back
     }
     kl_cli_append(r->done, kl_cli_backup_json(path, backup));
     added = add_to_history(r, path, &history);
-    code = keep_recovery(r, backup->vault, path);
+    code = kl_cli_recovery_beside(r->cli, backup->vault, path);
     code = added == KL_CLI_OK ? code : added;
     return code == KL_CLI_OK && keep_of(r) != 0 && history.created_ms != 0
                ? kl_cli_history_prune(&history, keep_of(r))
@@ -377,7 +366,7 @@ static void name_leftover(const struct run *r, const char *vault)
     r->listing->given = NULL; /* The node has not seen this file. */
     if (kluis_backup_verify(r->cli->client, path, NULL, NULL, &backup) == KLUIS_OK) {
         kl_cli_append(r->done, kl_cli_backup_json(path, backup));
-        (void)keep_recovery(r, backup->vault, path);
+        (void)kl_cli_recovery_beside(r->cli, backup->vault, path);
     } else {
         kl_cli_warn(r->cli,
                     "kluis backup run: warning: an interrupted run left %s, which could not be "
@@ -431,7 +420,6 @@ static int back_up(struct run *r, const char *vault)
         return KL_CLI_OK;
     }
     if (st == KLUIS_OK) {
-        kl_cli_backup_resumed(r->cli, path, backup);
         code = finish(r, path, backup);
     } else {
         code = kl_cli_backup_failed(r->cli, st);

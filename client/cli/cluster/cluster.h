@@ -57,9 +57,8 @@ void kl_cli_moves_table(FILE *out, const json_t *moves);
 enum kluis_status kl_cli_recovery_ask(struct kl_cli *cli, const char *vault,
                                       Kluis__V1__RecoveryExportRequest *request,
                                       uint32_t timeout_ms, Kluis__V1__RecoveryExportResponse **out);
-/* Warns if the current backup key has no copy outside the cluster. Needs the permission to back up
- * `vault`, or cluster/backup if `vault` is NULL. */
-void kl_cli_recovery_warn(struct kl_cli *cli, const char *vault);
+/* Warns if the current backup key has no copy outside the cluster. Needs cluster/backup. */
+void kl_cli_recovery_warn(struct kl_cli *cli);
 
 /* ---- seal.c ---- */
 /* Reads the operator token that --proof-file names. Returns the exit code. */

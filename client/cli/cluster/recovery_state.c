@@ -17,19 +17,18 @@ enum kluis_status kl_cli_recovery_ask(struct kl_cli *cli, const char *vault,
     return st;
 }
 
-void kl_cli_recovery_warn(struct kl_cli *cli, const char *vault)
+void kl_cli_recovery_warn(struct kl_cli *cli)
 {
     Kluis__V1__RecoveryExportRequest request = KLUIS__V1__RECOVERY_EXPORT_REQUEST__INIT;
     Kluis__V1__RecoveryExportResponse *r = NULL;
-    const enum kluis_status st =
-        kl_cli_recovery_ask(cli, vault, &request, kl_cli_probe_ms(cli), &r);
+    const enum kluis_status st = kl_cli_recovery_ask(cli, NULL, &request, kl_cli_probe_ms(cli), &r);
 
     if (st != KLUIS_OK || !r->saved) {
         (void)kl_cli_complain(
             cli, KL_CLI_OK,
-            "warning: %s. Without such a copy, backups made with this key cannot be restored once "
-            "the cluster is lost, even with the seal. Save the key with kluis operator "
-            "export-recovery --directory DIR; kluis backup run does that too",
+            "warning: %s. The backups that other programs make over HTTPS or with the library need "
+            "such a copy once the cluster is lost. Save the key with kluis operator "
+            "export-recovery --directory DIR",
             st == KLUIS_OK
                 ? "the cluster knows of no recovery file, key file or cluster backup that holds "
                   "the current backup key for the current seal"

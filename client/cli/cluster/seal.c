@@ -434,22 +434,38 @@ int kl_cli_operator_key_status(struct kl_cli *cli)
 
 /* ---- changes ---- */
 
-static int change_at(struct kl_cli *cli, const char *nodes, const struct kl_method *method,
-                     const void *request)
+/* Reports what a completed reseal has left open. Returns the exit code. */
+static int judge_reseal(struct kl_cli *cli, const Kluis__V1__ResealResponse *r)
 {
-    void *response = NULL;
-    enum kluis_status st = kl_cli_rpc(cli, method, request, nodes, 0, &response);
-
-    if (st == KLUIS_OK && method->response == &kluis__v1__reseal_response__descriptor &&
-        ((const Kluis__V1__ResealResponse *)response)->earlier_seal) {
+    if (r->earlier_seal) {
         (void)kl_cli_complain(cli, KL_CLI_OK,
                               "warning: the cluster has used this seal before, so every old copy "
                               "of it opens the cluster again; if it may have leaked, follow the "
                               "steps for a leaked seal in the manual (deploy/docs/seal.md)");
     }
+    return r->backup_key_replaced
+               ? KL_CLI_OK
+               : kl_cli_complain(cli, KL_CLI_PARTIAL,
+                                 "the backup key was not replaced, so %s until you run kluis "
+                                 "operator rotate --backup-key. That command says if you must "
+                                 "first retire a key or change geography_key_file",
+                                 r->backups_refused ? "vault and object backups are refused"
+                                                    : "the old seal opens new backups");
+}
+
+static int change_at(struct kl_cli *cli, const char *nodes, const struct kl_method *method,
+                     const void *request)
+{
+    void *response = NULL;
+    enum kluis_status st = kl_cli_rpc(cli, method, request, nodes, 0, &response);
+    int code = KL_CLI_OK;
+
+    if (st == KLUIS_OK && method->response == &kluis__v1__reseal_response__descriptor) {
+        code = judge_reseal(cli, response);
+    }
     kl_pb_wipe_free(response, &kl_pb_allocator);
     cli->committed = st == KLUIS_OK;
-    return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
+    return st == KLUIS_OK ? code : kl_cli_failed(cli, st);
 }
 
 static int change(struct kl_cli *cli, const struct kl_method *method, const void *request)
@@ -555,14 +571,15 @@ int kl_cli_operator_reseal(struct kl_cli *cli)
         (void)fflush(cli->world->err);
     }
     code = code == KL_CLI_OK ? change_without_witnesses(cli, KL_RPC(Seal, Reseal), &request) : code;
-    if (code == KL_CLI_OK) {
+    if (code == KL_CLI_OK || code == KL_CLI_PARTIAL) {
         (void)kl_cli_complain(cli, KL_CLI_OK,
                               "the seal is changed. Earlier cluster backups open only with the old "
                               "seal, so make a new cluster backup%s",
                               shares ? ". Hand the shares out, and keep no two in one place" : "");
-        (void)kl_cli_complain(cli, KL_CLI_OK,
-                              "existing recovery files open only with the old seal. Keep it until "
-                              "they are written again: " REWRITTEN_BY);
+        (void)kl_cli_complain(
+            cli, KL_CLI_OK,
+            "existing recovery files open only with the old seal, and lack later "
+            "backup keys. Keep that seal until they are written again: " REWRITTEN_BY);
         /* The reseal has succeeded, even if the status cannot be shown. */
         (void)print_seal_status(cli, true);
     }
@@ -580,7 +597,7 @@ int kl_cli_operator_rotate_root(struct kl_cli *cli)
         return code;
     }
     if (request.backup_key) {
-        kl_cli_recovery_warn(cli, NULL);
+        kl_cli_recovery_warn(cli);
     }
     return request.backup_key || cli->args.given[KL_OPT_NO_WAIT] ? show_changed_keys(cli)
                                                                  : show_keys(cli, true);

@@ -207,56 +207,7 @@ int kl_cli_object_purge(struct kl_cli *cli)
                                                 kl_cli_name_of(cli));
 }
 
-/* ---------------------------------------------------------------- backup, restore */
-
-static int refuse_terminal(struct kl_cli *cli, const char *path, const char *what)
-{
-    if (strcmp(path, "-") == 0 && cli->world->out_terminal != NULL) {
-        return kl_cli_complain(cli, KL_CLI_USAGE,
-                               "%s is binary and is not written to a terminal; redirect the output "
-                               "or give --file a file name",
-                               what);
-    }
-    return KL_CLI_OK;
-}
-
-int kl_cli_object_backup(struct kl_cli *cli)
-{
-    static const struct kl_cli_column columns[] = {
-        {"File", "file"}, {"Bytes", "bytes"}, {"Versions", "versions"}};
-    const char *path = cli->args.text[KL_OPT_FILE];
-    bool force = cli->args.given[KL_OPT_FORCE];
-    struct kl_cli_progress *progress;
-    struct kluis_blob *blob = NULL;
-    enum kluis_status st;
-    json_t *result;
-    int code = refuse_terminal(cli, path, "a backup");
-
-    if (code == KL_CLI_OK) {
-        code = kl_cli_may_write(cli, path, force);
-    }
-    if (code != KL_CLI_OK) {
-        return code;
-    }
-    progress = kl_cli_progress_start(cli, "backing up");
-    st = cli->kind->backup(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), 0, &blob);
-    kl_cli_progress_end(progress);
-    if (st != KLUIS_OK) {
-        return kl_cli_failed(cli, st);
-    }
-    code = kl_cli_write(cli, path, blob->data, blob->len, force);
-    if (code == KL_CLI_OK && strcmp(path, "-") != 0) {
-        result = kl_cli_must(json_object());
-        kl_cli_put(result, "file", kl_cli_text(path));
-        kl_cli_put(result, "bytes", json_integer((json_int_t)blob->len));
-        kl_cli_put(result, "versions", json_integer(blob->version_count));
-        code = kl_cli_print(cli, result, KL_CLI_COLUMNS(columns));
-    } else {
-        kl_cli_say_age(cli);
-    }
-    kluis_blob_free(blob);
-    return code;
-}
+/* ---------------------------------------------------------------- restore */
 
 int kl_cli_object_restore(struct kl_cli *cli)
 {

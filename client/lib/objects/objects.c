@@ -264,6 +264,10 @@ static enum kl_status blob_out(Kluis__V1__SecretBackupResponse *response, struct
     blob->version_count = response->version_count;
     blob->data = response->blob.data; /* The blob takes over this kl_malloc() buffer. */
     response->blob = (ProtobufCBinaryData){0, NULL};
+    blob->recovery_file = response->recovery_file.data;
+    blob->recovery_file_len = response->recovery_file.len;
+    blob->key_saved = response->key_saved;
+    response->recovery_file = (ProtobufCBinaryData){0, NULL};
     *out = blob;
     return KL_OK;
 }

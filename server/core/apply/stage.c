@@ -53,7 +53,8 @@ static bool item_valid(const Kluis__Store__ItemRecord *item, uint32_t level)
     const struct kl_item_rules *rules = kl_item_rules(item->kind);
 
     return kl_is_id(item->item_id) && kl_item_name_valid(false, item->kind, item->name) &&
-           rules->backup != KL_ITEM_BACKUP_OMIT && level >= rules->level;
+           rules->backup != KL_ITEM_BACKUP_OMIT &&
+           level >= (rules->backup == KL_ITEM_BACKUP_COPY_20 ? KL_LEVEL_20 : rules->level);
 }
 
 static const char *check_part(const Kluis__Log__VaultStage *op, uint32_t level)

@@ -33,9 +33,10 @@ enum kl_item_naming {
 
 /* Says how the backup of a vault treats the items (server/handlers/backup/read.c). */
 enum kl_item_backup {
-    KL_ITEM_BACKUP_OMIT,  /* not in the backup; the target of a restore must have none */
-    KL_ITEM_BACKUP_COPY,  /* in the backup; the target of a restore must have none */
-    KL_ITEM_BACKUP_MERGE, /* in the backup; the target of a restore also keeps its own */
+    KL_ITEM_BACKUP_OMIT,    /* not in the backup; the target of a restore must have none */
+    KL_ITEM_BACKUP_COPY,    /* in the backup; the target of a restore must have none */
+    KL_ITEM_BACKUP_MERGE,   /* in the backup; the target of a restore also keeps its own */
+    KL_ITEM_BACKUP_COPY_20, /* OMIT below feature level 20, and COPY from then on */
 };
 
 enum kl_item_erasure {

@@ -147,3 +147,8 @@ bool kl_recovery_is_current_key(const Kluis__Store__KeyringRecord *record, const
     return kl_ring_fingerprint(key, print) == KL_OK &&
            kl_bytes_eq(kl_bytes_of(print, sizeof print), view(record->geography_root_id));
 }
+
+bool kl_recovery_is_current_id(const struct kl_keyring *ring, struct kl_bytes id)
+{
+    return kl_bytes_eq(kl_bytes_of(ring->geography_root_ids[0], KL_ID_LEN), id);
+}

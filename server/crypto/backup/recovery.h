@@ -35,5 +35,7 @@ KL_MUST_USE enum kl_status kl_recovery_import(Kluis__Store__KeyringRecord *recor
 
 /* Returns true if `key` (KL_KEY_LEN bytes) is the record's current backup key. */
 bool kl_recovery_is_current_key(const Kluis__Store__KeyringRecord *record, const uint8_t *key);
+/* Returns true if the ring encrypts new backups with the key that has this id. */
+bool kl_recovery_is_current_id(const struct kl_keyring *ring, struct kl_bytes id);
 
 #endif

@@ -377,14 +377,32 @@ enum kl_status kl_keyring_note_earlier(Kluis__Store__KeyringRecord *record,
                     kl_bytes_of(kl_seal_id(replaced), KL_SEAL_ID_LEN));
 }
 
-bool kl_keyring_went_back(const Kluis__Store__KeyringRecord *record)
+static bool is_earlier(const Kluis__Store__KeyringRecord *record, ProtobufCBinaryData id)
 {
-    for (size_t i = 0; record->seal != NULL && i < record->n_earlier_seal_ids; i++) {
-        if (kl_bytes_eq(view(record->earlier_seal_ids[i]), view(record->seal->id))) {
+    for (size_t i = 0; i < record->n_earlier_seal_ids; i++) {
+        if (kl_bytes_eq(view(record->earlier_seal_ids[i]), view(id))) {
             return true;
         }
     }
     return false;
+}
+
+bool kl_keyring_went_back(const Kluis__Store__KeyringRecord *record)
+{
+    return record->seal != NULL && is_earlier(record, record->seal->id);
+}
+
+enum kl_status kl_keyring_note_exposed(Kluis__Store__KeyringRecord *record)
+{
+    return kl_keyring_backup_key_is_exposed(record)
+               ? KL_OK
+               : remember(&record->earlier_seal_ids, &record->n_earlier_seal_ids, KL_RESEALS_MAX,
+                          view(record->geography_root_id));
+}
+
+bool kl_keyring_backup_key_is_exposed(const Kluis__Store__KeyringRecord *record)
+{
+    return is_earlier(record, record->geography_root_id);
 }
 
 void kl_keyring_drop_handovers(Kluis__Store__KeyringRecord *record)

@@ -66,6 +66,10 @@ KL_MUST_USE enum kl_status kl_keyring_note_earlier(Kluis__Store__KeyringRecord *
                                                    const struct kl_seal *replaced);
 /* Returns true if the record's current seal is one that had been replaced earlier. */
 bool kl_keyring_went_back(const Kluis__Store__KeyringRecord *record);
+/* Records that a replaced seal has protected the current backup key. Needs feature level 12. */
+KL_MUST_USE enum kl_status kl_keyring_note_exposed(Kluis__Store__KeyringRecord *record);
+/* Returns true if that was recorded, and the backup key has not been rotated since. */
+bool kl_keyring_backup_key_is_exposed(const Kluis__Store__KeyringRecord *record);
 void kl_keyring_drop_handovers(Kluis__Store__KeyringRecord *record);
 /* Recovers the latest seal from an earlier one by following the record's handovers. Returns
  * KL_CRYPTO if the earlier seal opens none of them. */

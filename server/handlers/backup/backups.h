@@ -96,8 +96,18 @@ KL_MUST_USE enum kl_status kl_object_restore(struct kl_call *call,
 uint32_t kl_object_restore_level(Kluis__Store__VersionMeta *meta,
                                  const Kluis__Store__ObjectRecord *policies);
 
-/* Returns the ids to which the ciphertext of a certificate issuer's password is bound. */
-struct kl_identity kl_issuer_identity(const Kluis__Store__VaultRecord *vault,
-                                      const Kluis__Item__Issuer *issuer);
+/* ---- item_secret.c: the password of an issuer, and the private key of a signing request ---- */
+
+/* Appends the decrypted secret of a vault's item to *secret, and replaces record->value with one in
+ * the call's arena that lacks the ciphertext. Does nothing if the item has no secret. */
+KL_MUST_USE enum kl_status kl_item_secret_open(struct kl_call *call,
+                                               const Kluis__Store__VaultRecord *vault,
+                                               Kluis__Store__ItemRecord *record,
+                                               struct kl_buf *secret);
+/* Encrypts item->secret under a new key of the given vault, and replaces the item's value with one
+ * in `arena` that holds the ciphertext. Does nothing if the secret is empty. */
+KL_MUST_USE enum kl_status kl_item_secret_seal(struct kl_call *call, struct kl_arena *arena,
+                                               struct kl_bytes vault_id, struct kl_bytes vault_key,
+                                               Kluis__Archive__Item *item);
 
 #endif

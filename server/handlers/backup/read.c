@@ -4,12 +4,14 @@
  * state. The caller holds all progress between pages in an encrypted cursor, so a different leader
  * can serve the next page and a lost page can be produced again.
  *
- * Pending certificate requests and purges that wait for approval are not backed up.
+ * Webhooks and purges that wait for approval are not backed up. Signing requests are left out
+ * below feature level 20, because no cluster below that level can restore them.
  */
 #include "server/handlers/backup/backups.h"
 
 #include "common/formats/wrapped_key.h"
 #include "server/core/records/store_keys.h"
+#include "server/crypto/backup/recovery.h"
 #include "server/handlers/backup/origin.h"
 #include "server/handlers/backup/recovery.h"
 
@@ -35,6 +37,7 @@ static const struct step {
     {.kind = KL_KIND_CERTIFICATE, .want = KL_WANT_DELETED},
     /* New sections come last, because a cursor holds the position in this table. */
     {.item = KL_ITEM_CRL},
+    {.item = KL_ITEM_REQUEST},
 };
 enum { STEP_VAULT = 0, STEP_FIRST = 1, STEP_END = STEP_FIRST + sizeof steps / sizeof steps[0] };
 
@@ -43,6 +46,7 @@ struct writer {
     struct kl_archive *archive;
     struct kl_read read; /* read of the pinned state */
     Kluis__Store__VaultRecord *vault;
+    bool with_requests; /* true if the feature level of that state allows signing requests */
     struct kl_archive_place place;
     uint32_t step;
     char name[KL_OBJECT_NAME_MAX + 1]; /* name of the last item or object that was started */
@@ -101,43 +105,6 @@ static enum kl_status put_end(struct writer *w)
     return put(w, &piece);
 }
 
-struct kl_identity kl_issuer_identity(const Kluis__Store__VaultRecord *vault,
-                                      const Kluis__Item__Issuer *issuer)
-{
-    return (struct kl_identity){
-        .vault_id = kl_pb_view(vault->vault_id),
-        .object_id = kl_pb_view(issuer->password_id),
-        .version_id = kl_pb_view(issuer->password_id),
-        .kind = KL_KIND_CERTIFICATE,
-    };
-}
-
-/* Decrypts an issuer's password into w->payload, and replaces the packed issuer in *value with one
- * that has no password. */
-static enum kl_status open_password(struct writer *w, ProtobufCBinaryData *value)
-{
-    struct kl_call *call = w->call;
-    Kluis__Item__Issuer *issuer = NULL;
-    struct kl_bytes packed = {NULL, 0};
-    enum kl_status st =
-        kl_arena_unpack(call->arena, &kluis__item__issuer__descriptor, kl_pb_view(*value), &issuer);
-
-    if (st == KL_OK && issuer->sealed_password.len != 0) {
-        const struct kl_identity id = kl_issuer_identity(w->vault, issuer);
-
-        st = kl_payload_open(call->keyring, &id, kl_pb_view(w->vault->wrapped_key),
-                             kl_pb_view(issuer->wrapped_key), kl_pb_view(issuer->sealed_password),
-                             &w->payload);
-    }
-    if (st != KL_OK) {
-        return st;
-    }
-    issuer->sealed_password.len = issuer->wrapped_key.len = 0;
-    st = kl_arena_pack(call->arena, &issuer->base, &packed);
-    *value = kl_pb_data(packed);
-    return st;
-}
-
 static bool add_item(void *arg, const Kluis__Store__ItemRecord *record)
 {
     struct writer *w = arg;
@@ -147,9 +114,7 @@ static bool add_item(void *arg, const Kluis__Store__ItemRecord *record)
     const struct kl_arena_mark mark = kl_arena_mark(w->call->arena);
 
     kl_buf_clear(&w->payload);
-    if (record->kind == KL_ITEM_ISSUER) {
-        w->st = open_password(w, &content.value);
-    }
+    w->st = kl_item_secret_open(w->call, w->vault, &content, &w->payload);
     item.record = &content;
     item.secret = kl_pb_data(kl_buf_bytes(&w->payload));
     piece.what_case = KLUIS__ARCHIVE__PIECE__WHAT_ITEM;
@@ -283,7 +248,7 @@ static enum kl_status put_object(struct writer *w, const char *name,
         return st == KL_NOT_FOUND ? KL_CORRUPT : st;
     }
     content.object_id = content.wrapped_key = none;
-    content.request_deleted = none; /* A backup holds no state of certificate requests. */
+    content.request_deleted = none; /* The format has no state of completed requests. */
     /* Each Raft log tracks expiry events itself, so these fields are not copied. */
     content.expiry_ms = content.expiry_s = 0;
     /* The format of backups has no corrections for this cluster's time. */
@@ -313,8 +278,8 @@ static bool add_object(void *arg, const char *name, const Kluis__Store__ObjectRe
     if (object->managed) {
         return true; /* The key and secret of a certificate are restored with the certificate. */
     }
-    if (object->pending) {
-        return true; /* The object is only a pending certificate request, which is not backed up. */
+    if (object->pending && !w->with_requests) {
+        return true; /* The object only marks a signing request as deleted. */
     }
     w->st = put_object(w, name, object);
     w->objects++;
@@ -349,9 +314,11 @@ static enum kl_status walk(struct writer *w)
         return st;
     }
     w->cut = false;
-    st = s->item != 0
-             ? kl_core_items(&w->read.view, vault_id, s->item, w->name, add_item, w)
-             : kl_core_objects(&w->read.view, vault_id, s->kind, s->want, w->name, add_object, w);
+    if (s->item == 0) {
+        st = kl_core_objects(&w->read.view, vault_id, s->kind, s->want, w->name, add_object, w);
+    } else if (s->item != KL_ITEM_REQUEST || w->with_requests) {
+        st = kl_core_items(&w->read.view, vault_id, s->item, w->name, add_item, w);
+    }
     st = st == KL_OK ? w->st : st;
     if (st == KL_OK && !w->cut) {
         w->step++;
@@ -384,8 +351,10 @@ static enum kl_status fill_part(struct writer *w, bool *last)
 
 static enum kl_status fill_page(struct writer *w, struct kl_buf *parts, bool *last)
 {
-    enum kl_status st = KL_OK;
+    uint32_t level = KL_LEVEL_1;
+    enum kl_status st = kl_core_level(&w->read.view, &level);
 
+    w->with_requests = level >= KL_LEVEL_20;
     *last = false;
     while (st == KL_OK && !*last && parts->len < KL_ARCHIVE_PAGE_BYTES) {
         st = fill_part(w, last);
@@ -586,6 +555,9 @@ enum kl_status kl_plan_backup_begin(struct kl_call *call, struct kl_plan *plan)
         head == NULL ? KL_NO_MEMORY : kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault);
 
     st = st == KL_OK ? kl_cluster_tag(call->node, &head->cluster_tag) : st;
+    if (st == KL_OK) {
+        st = kl_backup_key_check(call, NULL);
+    }
     if (st != KL_OK) {
         return st;
     }
@@ -632,6 +604,26 @@ static enum kl_status check_root_exists(const struct writer *w, enum kl_status s
                ? kl_call_field(w->call, KL_NOT_FOUND, "head",
                                "the root key was rotated after the backup began; begin again")
                : st;
+}
+
+/* Opens the header, which must name the current backup key. A backup that began before a reseal
+ * would open with the old seal, whose holder could also forge a header for any pinned state. */
+static enum kl_status open_head(struct writer *w, ProtobufCBinaryData head)
+{
+    enum kl_status st = kl_backup_key_check(w->call, NULL);
+
+    if (st != KL_OK) {
+        return st;
+    }
+    st = kl_backup_open(w->call, head, NULL, NULL, &w->archive);
+    if (st != KL_OK) {
+        return st;
+    }
+    return kl_recovery_is_current_id(w->call->keyring,
+                                     kl_bytes_of(head.data + KL_ARCHIVE_AT_KEY_ID, KL_ID_LEN))
+               ? KL_OK
+               : kl_call_field(w->call, KL_NOT_FOUND, "head",
+                               "the backup key was replaced after the backup began; begin again");
 }
 
 /* Opens the pinned state, and checks that the backup is of the vault that has this name now,
@@ -695,7 +687,7 @@ enum kl_status kl_plan_backup_read(struct kl_call *call, struct kl_plan *plan)
 
     plan->step = KL_STEP_REPLY;
     (void)snprintf(call->subject, sizeof call->subject, "%.*s", KL_VAULT_NAME_MAX, req->vault);
-    st = st == KL_OK ? kl_backup_open(call, req->head, NULL, NULL, &w.archive) : st;
+    st = st == KL_OK ? open_head(&w, req->head) : st;
     st = st == KL_OK ? read_cursor(&w, req->cursor) : st;
     st = st == KL_OK ? open_state(&w, req->vault) : st;
     st = st == KL_OK ? check_root_exists(&w, fill_page(&w, &parts, &last)) : st;

@@ -6,6 +6,7 @@
 
 #include "server/core/backups.h"
 #include "server/crypto/backup/recovery.h"
+#include "server/crypto/keyring/change.h"
 #include "server/handlers/items.h"
 #include "server/identity/metadata.h"
 
@@ -23,12 +24,26 @@ const char *kl_backup_refusal(enum kl_status status)
                                          "the cluster that made it, with that cluster's seal";
 }
 
-static enum kl_status add_file(struct kl_call *call, const Kluis__Store__KeyringRecord *record,
-                               struct kl_seal *seal, Kluis__V1__RecoveryExportResponse *r)
+enum kl_status kl_local_keyring(struct kl_call *call, Kluis__Store__KeyringRecord **out)
+{
+    struct kl_group *metadata = call->node->group(call->node->ctx, 0);
+    struct kl_read read;
+    enum kl_status st = metadata == NULL ? KL_UNAVAILABLE : kl_group_read_local(metadata, &read);
+
+    if (st == KL_OK) {
+        st = kl_core_keyring(&read.view, call->arena, out);
+        kl_group_read_local_end(metadata, &read);
+    }
+    return st == KL_NOT_FOUND ? KL_OK : st;
+}
+
+static enum kl_status add_file(struct kl_call *call, const struct kl_view *metadata,
+                               const Kluis__Store__KeyringRecord *record, struct kl_seal *seal,
+                               Kluis__V1__RecoveryExportResponse *r)
 {
     struct kl_buf file = KL_BUF(KL_RECOVERY_FILE_MAX);
     uint8_t identity[KL_ID_LEN];
-    enum kl_status st = kl_core_cluster_identity(&call->read->view, identity);
+    enum kl_status st = kl_core_cluster_identity(metadata, identity);
 
     st = st == KL_OK ? kl_recovery_write(record, seal, identity, call->node->geography, &file) : st;
     r->file = kl_arena_take(call->arena, &file);
@@ -88,6 +103,55 @@ enum kl_status kl_backup_key_is_saved(struct kl_call *call, const struct kl_view
     return st;
 }
 
+/* Exports the recovery file of `record` without the metadata group's leader. */
+static enum kl_status export_here(struct kl_call *call, const Kluis__Store__KeyringRecord *record,
+                                  Kluis__V1__RecoveryExportResponse *r)
+{
+    const struct kl_seal_view *view = call->node->seal;
+    struct kl_group *metadata = call->node->group(call->node->ctx, 0);
+    struct kl_seal *seal = NULL;
+    struct kl_read read;
+    enum kl_status st = view == NULL ? KL_SEALED : view->held(view->ctx, &seal);
+
+    if (st != KL_OK) {
+        return st;
+    }
+    st = kl_keyring_is_under(record, seal) ? kl_group_read_local(metadata, &read) : KL_SEALED;
+    if (st != KL_OK) {
+        goto out;
+    }
+    st = fill_state(call, &read.view, record, seal, r);
+    if (st == KL_OK) {
+        st = add_file(call, &read.view, record, seal, r);
+    }
+    kl_group_read_local_end(metadata, &read);
+out:
+    kl_seal_free(seal);
+    return st;
+}
+
+enum kl_status kl_backup_key_check(struct kl_call *call, Kluis__V1__RecoveryExportResponse *export)
+{
+    Kluis__Store__KeyringRecord *record = NULL;
+    const enum kl_status st = kl_local_keyring(call, &record);
+
+    if (st != KL_OK || record == NULL) {
+        return st;
+    }
+    if (kl_keyring_backup_key_is_exposed(record)) {
+        return kl_call_reason(call, KL_REASON_BACKUP_KEY_EXPOSED,
+                              kl_call_field(call, KL_NOT_ALLOWED, "vault",
+                                            "backups are refused, because a replaced seal would "
+                                            "open them; an administrator must run kluis operator "
+                                            "rotate --backup-key"));
+    }
+    /* The node opens a changed keyring a moment after it has stored it. */
+    if (!kl_recovery_is_current_id(call->keyring, kl_pb_view(record->geography_root_id))) {
+        return KL_SEALED;
+    }
+    return export == NULL ? KL_OK : export_here(call, record, export);
+}
+
 static enum kl_status recorded(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
                                struct kl_plan *plan)
 {
@@ -138,7 +202,7 @@ enum kl_status kl_plan_recovery_export(struct kl_call *call, struct kl_plan *pla
         st = KL_SEALED; /* This node has not switched to the new seal yet. */
     }
     st = st == KL_OK ? fill_state(call, &call->read->view, record, seal, r) : st;
-    st = st == KL_OK && req->with_file ? add_file(call, record, seal, r) : st;
+    st = st == KL_OK && req->with_file ? add_file(call, &call->read->view, record, seal, r) : st;
     if (st == KL_OK && !r->saved &&
         kl_bytes_eq(kl_pb_view(req->saved_state), kl_pb_view(r->state))) {
         st = record_saved(call, r->state, plan);

@@ -169,35 +169,6 @@ static enum kl_status take_version(struct kl_call *call, const Kluis__Archive__V
     return st;
 }
 
-/* Encrypts an issuer's password again, under a new key of the staged vault. */
-static enum kl_status seal_password(struct kl_call *call, Kluis__Archive__Item *item)
-{
-    struct restore *r = call->state;
-    struct kl_arena *arena = &r->pieces.arena;
-    Kluis__Item__Issuer *issuer = NULL;
-    struct kl_buf wrapped = KL_BUF(KL_RECORD_MAX);
-    struct kl_buf sealed = KL_BUF(KL_RECORD_MAX);
-    struct kl_bytes packed = {NULL, 0};
-    struct kl_identity id;
-    enum kl_status st = kl_arena_unpack(arena, &kluis__item__issuer__descriptor,
-                                        kl_pb_view(item->record->value), &issuer);
-
-    if (st != KL_OK) {
-        return st;
-    }
-    id = kl_issuer_identity(r->vault, issuer);
-    id.vault_id = kl_bytes_of(r->staged_id, KL_ID_LEN);
-    st = kl_object_key_new(call->keyring, &id, kl_pb_view(r->op.wrapped_key), &wrapped);
-    st = st == KL_OK ? kl_payload_seal(call->keyring, &id, kl_pb_view(r->op.wrapped_key),
-                                       kl_buf_bytes(&wrapped), kl_pb_view(item->secret), &sealed)
-                     : st;
-    issuer->wrapped_key = kl_arena_take(arena, &wrapped);
-    issuer->sealed_password = kl_arena_take(arena, &sealed);
-    st = st == KL_OK ? kl_arena_pack(arena, &issuer->base, &packed) : st;
-    item->record->value = kl_pb_data(packed);
-    return st;
-}
-
 static enum kl_status take_item(struct kl_call *call, Kluis__Archive__Item *item)
 {
     struct restore *r = call->state;
@@ -205,8 +176,20 @@ static enum kl_status take_item(struct kl_call *call, Kluis__Archive__Item *item
     if (item->record == NULL) {
         return malformed(call, "an item in the backup has no record");
     }
+    if (item->record->kind == KL_ITEM_REQUEST) {
+        bool revoked = false;
+        enum kl_status st = kl_call_needs_level(call, KL_LEVEL_20);
+
+        if (st == KL_OK) {
+            st = kl_request_revoked(call, r->archive, item->record, &revoked);
+        }
+        if (st != KL_OK || revoked) {
+            return st;
+        }
+    }
     r->op.items[r->op.n_items++] = item->record;
-    return item->secret.len != 0 ? seal_password(call, item) : KL_OK;
+    return kl_item_secret_seal(call, &r->pieces.arena, kl_bytes_of(r->staged_id, KL_ID_LEN),
+                               kl_pb_view(r->op.wrapped_key), item);
 }
 
 static enum kl_status take_end(struct kl_call *call, const Kluis__Archive__End *end)

@@ -92,6 +92,11 @@ static enum kl_status begin_blob(struct extraction *x, const Kluis__Archive__Obj
                              "a CA cannot be restored alone, because it would lose its "
                              "revocations; restore the whole vault");
     }
+    if (record->pending) {
+        return kl_call_field(x->call, KL_NOT_ALLOWED, "name",
+                             "a certificate that waits to be signed cannot be restored alone; "
+                             "restore the whole vault");
+    }
     head.version_count = (uint32_t)record->version_count;
     head.created_ms = record->created_ms;
     /* Revocations judge a deleted object by the time of its deletion, which a blob cannot hold. */

@@ -209,12 +209,66 @@ enum kl_status kl_archive_revocation(struct kl_call *call, const struct kl_archi
     return find(call, &saved, id);
 }
 
+struct request {
+    struct kl_arena *arena;
+    const struct kl_archive_head *head;
+    const Kluis__Store__ItemRecord *record;
+};
+
+/* A request is older than the certificate that its merge creates, so it is recognised by its name.
+ * In its own vault, the purge ended every earlier request. In a copy, the request must have become
+ * one of the purged versions. */
+static enum kl_status test_request(const struct kl_node_view *node, const void *arg,
+                                   const Kluis__Item__Revocation *r, bool *yes)
+{
+    const struct request *request = arg;
+    Kluis__Item__CertificateRequest *value = NULL;
+    enum kl_status st;
+
+    (void)node;
+    if (r->kind != KL_KIND_CERTIFICATE || strcasecmp(r->name, request->record->name) != 0 ||
+        strcasecmp(r->subscription, request->head->subscription) != 0 ||
+        request->record->created_ms > r->revoked_ms) {
+        return KL_OK;
+    }
+    st = kl_item_unpack(request->arena, request->record, &value);
+    *yes = st == KL_OK && (strcasecmp(r->vault, request->head->vault) == 0 ||
+                           (request->head->time_ms <= r->revoked_ms &&
+                            has_version(r, kl_pb_view(value->version_id))));
+    return st;
+}
+
+enum kl_status kl_request_revoked(struct kl_call *call, const struct kl_archive *archive,
+                                  const Kluis__Store__ItemRecord *request, bool *yes)
+{
+    const struct request arg = {call->arena, kl_archive_head(archive), request};
+    struct search s = {.arena = call->arena, .test = test_request, .arg = &arg, .st = KL_OK};
+    const enum kl_status st = search(call, &s);
+
+    *yes = s.found[0] != '\0';
+    return st;
+}
+
 struct staged {
     struct kl_arena *arena;
     const struct kl_view *view;
     const struct kl_archive_head *head;
     struct kl_bytes id;
 };
+
+static enum kl_status test_staged_request(const struct kl_node_view *node,
+                                          const struct staged *staged,
+                                          const Kluis__Item__Revocation *r, bool *yes)
+{
+    Kluis__Store__ItemRecord *record = NULL;
+    const enum kl_status st =
+        kl_core_item(staged->view, staged->arena, staged->id, KL_ITEM_REQUEST, r->name, &record);
+
+    if (st != KL_OK) {
+        return st == KL_NOT_FOUND ? KL_OK : st;
+    }
+    return test_request(node, &(struct request){staged->arena, staged->head, record}, r, yes);
+}
 
 static enum kl_status test_staged(const struct kl_node_view *node, const void *arg,
                                   const Kluis__Item__Revocation *r, bool *yes)
@@ -231,7 +285,10 @@ static enum kl_status test_staged(const struct kl_node_view *node, const void *a
 
         st = holds(node, r, &saved, yes);
     }
-    return st == KL_NOT_FOUND ? KL_OK : st;
+    if ((st != KL_OK && st != KL_NOT_FOUND) || *yes) {
+        return st;
+    }
+    return test_staged_request(node, staged, r, yes);
 }
 
 enum kl_status kl_staged_revoked(struct kl_call *call, const struct kl_archive *archive,

@@ -33,6 +33,11 @@ KL_MUST_USE enum kl_status kl_archive_revocation(struct kl_call *call,
                                                  const struct kl_archive *archive,
                                                  const Kluis__Archive__Object *object,
                                                  char id[KL_UUID_LEN + 1]);
+/* Sets *yes if a signing request in the backup of a vault holds the key of a certificate whose
+ * backups are revoked. Fails like kl_blob_revocation(). */
+KL_MUST_USE enum kl_status kl_request_revoked(struct kl_call *call,
+                                              const struct kl_archive *archive,
+                                              const Kluis__Store__ItemRecord *request, bool *yes);
 /* Sets *yes if the restore `staged_id` has staged an object whose backups have since been revoked.
  * Call it inside a read. Fails like kl_blob_revocation(). */
 KL_MUST_USE enum kl_status kl_staged_revoked(struct kl_call *call, const struct kl_archive *archive,

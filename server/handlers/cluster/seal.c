@@ -9,26 +9,12 @@
 #include "server/crypto/backup/recovery.h"
 #include "server/crypto/keyring/change.h"
 #include "server/crypto/memory.h"
+#include "server/handlers/backup/recovery.h"
 #include "server/handlers/cluster/disaster.h"
 #include "server/handlers/cluster/reseal_checks.h"
 
 #include <openssl/crypto.h>
 #include <stdio.h>
-
-/* Reads the keyring from this node's replica of the metadata group, because a sealed node may not
- * know a leader. *out stays NULL if there is no keyring yet. */
-static enum kl_status read_here(struct kl_call *call, Kluis__Store__KeyringRecord **out)
-{
-    struct kl_group *metadata = call->node->group(call->node->ctx, 0);
-    struct kl_read read;
-    enum kl_status st = metadata == NULL ? KL_UNAVAILABLE : kl_group_read_local(metadata, &read);
-
-    if (st == KL_OK) {
-        st = kl_core_keyring(&read.view, call->arena, out);
-        kl_group_read_local_end(metadata, &read);
-    }
-    return st == KL_NOT_FOUND ? KL_OK : st;
-}
 
 /* ---- the seal state of a node ---- */
 
@@ -128,7 +114,7 @@ enum kl_status kl_plan_seal_unseal(struct kl_call *call, struct kl_plan *plan)
     Kluis__V1__UnsealResponse *r = kl_response(call);
     Kluis__Store__KeyringRecord *record = NULL;
     struct kl_share share = {.number = 0};
-    enum kl_status st = r == NULL ? KL_NO_MEMORY : read_here(call, &record);
+    enum kl_status st = r == NULL ? KL_NO_MEMORY : kl_local_keyring(call, &record);
 
     plan->step = KL_STEP_REPLY;
     if (st == KL_OK && req->share[0] != 0) {
@@ -203,7 +189,7 @@ enum kl_status kl_plan_seal_status(struct kl_call *call, struct kl_plan *plan)
     const struct kl_seal_view *seal = call->node->seal;
     Kluis__V1__SealStatusResponse *r = kl_response(call);
     Kluis__Store__KeyringRecord *record = NULL;
-    enum kl_status st = r == NULL ? KL_NO_MEMORY : read_here(call, &record);
+    enum kl_status st = r == NULL ? KL_NO_MEMORY : kl_local_keyring(call, &record);
 
     plan->step = KL_STEP_REPLY;
     if (st == KL_OK && seal != NULL) {
@@ -222,6 +208,18 @@ enum kl_status kl_plan_seal_status(struct kl_call *call, struct kl_plan *plan)
 
 /* ---- changes of the keyring ---- */
 
+static void describe_reseal(const Kluis__Store__KeyringRecord *record, Kluis__V1__ResealResponse *r)
+{
+    const size_t older = record->n_older_geography_roots;
+
+    r->earlier_seal = kl_keyring_went_back(record);
+    r->backups_refused = kl_keyring_backup_key_is_exposed(record);
+    /* Below feature level 12, only the times show that the key was kept. */
+    r->backup_key_replaced =
+        !r->backups_refused && older != 0 && record->seal != NULL &&
+        record->older_geography_roots[older - 1]->replaced_ms >= record->seal->since_ms;
+}
+
 /* Builds the response to a keyring change. The response to a reseal is derived from the stored
  * keyring, so a retry gets the same response. */
 static enum kl_status respond_changed(struct kl_call *call)
@@ -231,9 +229,10 @@ static enum kl_status respond_changed(struct kl_call *call)
     enum kl_status st = r == NULL ? KL_NO_MEMORY : KL_OK;
 
     if (st == KL_OK && r->descriptor == &kluis__v1__reseal_response__descriptor) {
-        st = read_here(call, &record);
-        ((Kluis__V1__ResealResponse *)r)->earlier_seal =
-            record != NULL && kl_keyring_went_back(record);
+        st = kl_local_keyring(call, &record);
+    }
+    if (record != NULL) {
+        describe_reseal(record, (Kluis__V1__ResealResponse *)r);
     }
     return st;
 }
@@ -301,6 +300,25 @@ static enum kl_status change(struct kl_call *call, edit_fn edit, struct kl_plan 
     }
     kl_pb_wipe_free((ProtobufCMessage *)op.keyring, &kl_pb_allocator);
     kl_seal_free(seal);
+    return st;
+}
+
+/* Adds a new backup key. If clusters share the key through geography_key_file, it is read from that
+ * file instead of being generated. The record is unchanged after KL_ALREADY_EXISTS, KL_EXHAUSTED,
+ * and KL_INVALID_ARGUMENT, for which `why` says what is wrong with the file. */
+static enum kl_status add_backup_key(struct kl_call *call, Kluis__Store__KeyringRecord *record,
+                                     struct kl_seal *seal, char why[KL_SEAL_WHY_LEN])
+{
+    const struct kl_seal_view *view = call->node->seal;
+    uint8_t key[KL_KEY_LEN];
+    const enum kl_status shared = view->geography_key(view->ctx, key, why);
+    const enum kl_status st =
+        shared == KL_OK || shared == KL_NOT_FOUND
+            ? kl_keyring_add_geography(record, seal, call->entropy, shared == KL_OK ? key : NULL,
+                                       call->time_ms)
+            : KL_INVALID_ARGUMENT;
+
+    kl_wipe(key, sizeof key);
     return st;
 }
 
@@ -429,6 +447,27 @@ static enum kl_status leave_behind(struct kl_call *call, Kluis__Store__KeyringRe
     return st == KL_EXHAUSTED ? KL_OK : st;
 }
 
+/* Replaces the backup key, which the old seal opens in every earlier recovery file. This is part of
+ * the same command as the reseal, so no crash can separate the two. A leaked seal must always be
+ * replaceable, so a key that cannot be replaced is marked instead, which stops backups. */
+static enum kl_status replace_backup_key(struct kl_call *call, Kluis__Store__KeyringRecord *record,
+                                         struct kl_seal *next)
+{
+    const size_t n = strlen(call->note);
+    char why[KL_SEAL_WHY_LEN];
+    uint32_t level = KL_LEVEL_1;
+    enum kl_status st = add_backup_key(call, record, next, why);
+
+    (void)snprintf(call->note + n, sizeof call->note - n, " backup_key=%s",
+                   st == KL_OK ? "replaced" : "kept");
+    if (st != KL_INVALID_ARGUMENT && st != KL_ALREADY_EXISTS && st != KL_EXHAUSTED) {
+        return st;
+    }
+    call->alarming = true;
+    st = kl_call_level(call, &level);
+    return st == KL_OK && level >= KL_LEVEL_12 ? kl_keyring_note_exposed(record) : st;
+}
+
 static enum kl_status reseal(struct kl_call *call, Kluis__Store__KeyringRecord *record,
                              struct kl_seal *seal)
 {
@@ -454,6 +493,9 @@ static enum kl_status reseal(struct kl_call *call, Kluis__Store__KeyringRecord *
                                ? "the seal was changed 8 times in a row; wait 10 s and try again"
                                : "the new seal is the same as the current seal");
     }
+    if (st == KL_OK) {
+        st = replace_backup_key(call, record, to.seal);
+    }
     st = st == KL_OK ? kl_reseal_checks_prepare(call, record, to.seal, value_keys) : st;
     kl_seal_free(to.seal);
     kl_key_memory_free(shares, size);
@@ -469,21 +511,15 @@ enum kl_status kl_plan_seal_reseal(struct kl_call *call, struct kl_plan *plan)
 
 /* ---- rotation ---- */
 
-/* Adds a new backup key. If clusters share the key through geography_key_file, it is read from that
- * file instead of being generated. */
 static enum kl_status rotate_backup_key(struct kl_call *call, Kluis__Store__KeyringRecord *record,
                                         struct kl_seal *seal)
 {
-    const struct kl_seal_view *view = call->node->seal;
     char why[KL_SEAL_WHY_LEN] = "";
-    uint8_t key[KL_KEY_LEN];
-    const enum kl_status shared = view->geography_key(view->ctx, key, why);
-    enum kl_status st = shared == KL_OK || shared == KL_NOT_FOUND
-                            ? kl_keyring_add_geography(record, seal, call->entropy,
-                                                       shared == KL_OK ? key : NULL, call->time_ms)
-                            : kl_call_field(call, KL_INVALID_ARGUMENT, "backup_key", why);
+    const enum kl_status st = add_backup_key(call, record, seal, why);
 
-    kl_wipe(key, sizeof key);
+    if (st == KL_INVALID_ARGUMENT) {
+        return kl_call_field(call, st, "backup_key", why);
+    }
     if (st == KL_ALREADY_EXISTS) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "backup_key",
                              "geography_key_file holds the current or an earlier backup key; first "

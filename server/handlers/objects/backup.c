@@ -136,6 +136,17 @@ static enum kl_status write_policies(struct backup *b)
     return st;
 }
 
+/* Checks the backup key, and adds the recovery file that holds it to the response. */
+static enum kl_status add_recovery_file(struct kl_call *call, Kluis__V1__SecretBackupResponse *r)
+{
+    Kluis__V1__RecoveryExportResponse export = KLUIS__V1__RECOVERY_EXPORT_RESPONSE__INIT;
+    const enum kl_status st = kl_backup_key_check(call, &export);
+
+    r->recovery_file = export.file;
+    r->key_saved = export.saved;
+    return st;
+}
+
 static enum kl_status write_blob(struct kl_call *call, const char *name, struct backup *b)
 {
     Kluis__V1__SecretBackupResponse *r = kl_response(call);
@@ -143,6 +154,9 @@ static enum kl_status write_blob(struct kl_call *call, const char *name, struct 
     struct kl_blob_head head;
     enum kl_status st = r == NULL ? KL_NO_MEMORY : fill_head(call, name, b, &head);
 
+    if (st == KL_OK) {
+        st = add_recovery_file(call, r);
+    }
     if (st == KL_OK) {
         st = kl_blob_writer_new(call->keyring, &head, &b->writer);
     }

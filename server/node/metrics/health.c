@@ -74,6 +74,12 @@ static bool seal_file_is_stale(struct check *c)
            kl_seal_manager_file_is_stale(c->node->seal_manager);
 }
 
+static bool backup_key_is_exposed(struct check *c)
+{
+    return atomic_load(&c->node->seal.unsealed) &&
+           atomic_load(&c->node->seal.backup_key_is_exposed);
+}
+
 static bool set_detail(struct check *c, const char *text)
 {
     (void)snprintf(c->detail, sizeof c->detail, "%.*s", (int)sizeof c->detail - 1, text);
@@ -631,6 +637,9 @@ static const struct kind {
      "Renew the HTTPS certificate, then send SIGHUP to the nodes."},
     {"hsm_failed", KL_SEVERITY_WARNING, NODE_MAY_RESTART, hsm_has_failed, "the HSM has failed",
      "Repair the HSM or its connection. The node tries it again once a minute."},
+    {"backup_key_exposed", KL_SEVERITY_WARNING, NODE_MAY_RESTART, backup_key_is_exposed,
+     "vault and object backups are refused, because a reseal could not replace the backup key",
+     "Run kluis operator rotate --backup-key."},
     {"vault_growth_refused", KL_SEVERITY_WARNING, NODE_MAY_RESTART, growth_is_refused,
      "disk space is low, so the largest vaults cannot grow",
      "Enlarge the file system of data_dir, purge data, or move the vault with kluis vault move."},

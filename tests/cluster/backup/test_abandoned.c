@@ -219,6 +219,24 @@ TEST(abandoned, resumed_after_a_rotation)
     scene_end(&s);
 }
 
+/* The command's backup has every change that was made before the command began. */
+TEST(abandoned, command_replaces_a_resumed_backup)
+{
+    unsigned calls = 0;
+    const struct kluis_backup_options stops = {.progress = stop_at_third_call, .arg = &calls};
+    struct kluis_backup *backup = NULL;
+    struct scene s;
+
+    scene_begin(&s, &(struct cluster_options){.nodes = 1});
+    CHECK_EQ(kluis_vault_backup(s.client, "team", s.file, &stops, NULL), KLUIS_CANCELLED);
+    CHECK_EQ(set_secret(&s, SECRETS, CALL_MS), KLUIS_OK);
+    cli(&s, WORDS("vault", "backup", "--name", "team", "--file", s.file));
+    CHECK_EQ(kluis_backup_verify(s.client, s.file, NULL, NULL, &backup), KLUIS_OK);
+    CHECK_EQ(backup->objects, SECRETS + 1);
+    kluis_backup_free(backup);
+    scene_end(&s);
+}
+
 /* ---- restores ---- */
 
 static bool restore_is_shown(struct scene *s)

@@ -1,9 +1,11 @@
 /*
- * Backup keys outside the cluster: the recovery file, its import, and the warnings when there is
- * none. test_vaults_restored.c covers scheduled backups.
+ * Backup keys outside the cluster: the recovery file, its import, and the new key of a
+ * reseal. test_vaults_restored.c covers scheduled backups.
  */
 #include "tests/cluster/harness/shell.h"
 #include "tests/lib/test.h"
+
+#include "rpc.pb-c.h"
 
 #include <signal.h>
 #include <stdio.h>
@@ -12,6 +14,12 @@
 #define UNSAVED "knows of no recovery file, key file or cluster backup"
 #define BACK_UP "kluis vault backup --name team --file team.vault --force"
 #define IMPORT  "kluisd --operator-token seal | kluis operator import-recovery --proof-file - "
+/* Changes to a new seal in the file `seal`, and leaves the replaced one in `old-seal`. */
+#define RESEAL                                                                                     \
+    "mv seal old-seal && kluisd --make-seal seal && kluisd --operator-token old-seal | kluis "     \
+    "operator reseal --provider file --file seal --proof-file -"
+#define BACK_UP_DB "kluis secret backup --vault-name team --name db --force --file "
+#define EXPOSED    "a replaced seal would open them"
 
 static void open_with_vault(struct shell *s)
 {
@@ -20,41 +28,183 @@ static void open_with_vault(struct shell *s)
             "kluis secret set --vault-name team --name db --value hunter2");
 }
 
-static void check_no_warning(struct shell *s, const char *command)
+/* Each backup comes with the recovery file, so the seal is enough once the cluster is lost. */
+TEST(backup_keys, every_backup_opens_after_the_cluster_is_lost)
 {
-    DOES(s, "%s", command);
-    CHECK(strstr(s->out, "warning") == NULL);
+    struct shell lost;
+    struct shell s;
+
+    open_with_vault(&lost);
+    DOES(&lost, "mkdir -p saved/vault saved/object && ln -s saved/vault/team.vault team.vault");
+    DOES(&lost, BACK_UP " && kluis operator rotate --backup-key && " BACK_UP_DB "saved/object/db");
+
+    /* A recovery file that cannot be written fails the command. */
+    DOES(&lost, "mkdir kept/$(basename saved/vault/*.recovery)");
+    SAYS(&lost, 8, "the recovery file may lack its key", "kluis vault backup -n team -f kept/team");
+    SAYS(&lost, 8, ".recovery: Is a directory", BACK_UP_DB "kept/db");
+    DOES(&lost, "test ! -e kept/db");
+
+    shell_open(&s, &(struct cluster_options){.nodes = 1});
+    DOES(&s, "cd '%s' && cp -a seal saved && cp -a saved '%s'", cluster_dir(lost.c),
+         cluster_dir(s.c));
+    cluster_free(lost.c);
+    DOES(&s, IMPORT "--file saved/vault/*.recovery --seal-file saved/seal");
+    DOES(&s, "kluis vault restore --file saved/vault/team.vault && kluis vault create -n other");
+    DOES(&s, IMPORT "--file saved/object/*.recovery --seal-file saved/seal");
+    DOES(&s, "kluis secret restore --vault-name other --file saved/object/db");
+    SAYS(&s, 0, "hunter2", "kluis secret show --vault-name other --name db --query value");
+    cluster_free(s.c);
 }
 
-TEST(backup_keys, warning_until_the_key_has_a_copy)
+/* Standard output has no place for the recovery file, so the key must have been saved before. */
+TEST(backup_keys, pipe_needs_a_saved_key)
 {
     struct shell s;
     char line[4200];
 
     open_with_vault(&s);
-    SAYS(&s, 0, UNSAVED, BACK_UP " 2>&1 >/dev/null");
+    SAYS(&s, 4, "its key exists only in the cluster", BACK_UP_DB "- >piped");
     SAYS(&s, 8, "cannot write", "kluis operator export-recovery --directory missing");
-    SAYS(&s, 0, UNSAVED, BACK_UP);
-    DOES(&s, "kluis backup run --directory kept");
-    check_no_warning(&s, BACK_UP);
+    DOES(&s, "! " BACK_UP_DB "- >piped && test ! -s piped");
+    DOES(&s, BACK_UP " && " BACK_UP_DB "- >piped && kluis backup verify piped");
 
     SAYS(&s, 0, UNSAVED, "kluis operator rotate --backup-key 2>&1 >/dev/null");
-    SAYS(&s, 0, UNSAVED, BACK_UP);
-    DOES(&s, "kluis cluster backup --file all.cluster");
-    check_no_warning(&s, BACK_UP);
+    DOES(&s, "! " BACK_UP_DB "- >piped && kluis cluster backup --file all.cluster");
+    DOES(&s, BACK_UP_DB "- >piped");
+    SAYS(&s, 0, "recovery files open only with the old seal", RESEAL);
+    DOES(&s, "! " BACK_UP_DB "- >piped && kluisd --make-seal shared-key");
 
-    /* A copy under the previous seal does not count: that seal may be destroyed. */
-    SAYS(&s, 0, "recovery files open only with the old seal",
-         "kluisd --make-seal next && kluisd --operator-token seal | "
-         "kluis operator reseal --provider file --file next --proof-file - && mv next seal");
-    SAYS(&s, 0, UNSAVED, BACK_UP);
+    (void)snprintf(line, sizeof line, "geography_key_file = %s/shared-key", cluster_dir(s.c));
+    shell_configure(&s, line);
+    DOES(&s, "! " BACK_UP_DB "- >piped");
+    DOES(&s, "kluis operator rotate --backup-key && " BACK_UP_DB "- >piped");
+    CHECK(strstr(s.out, "warning") == NULL);
+    cluster_free(s.c);
+}
 
+/* The old seal and the recovery file of its time open earlier backups, and no later ones. */
+TEST(backup_keys, old_seal_opens_no_later_backup)
+{
+    struct shell real;
+    struct shell s;
+
+    open_with_vault(&real);
+    DOES(&real, "kluis vault backup --name team --file kept/before.vault && " RESEAL);
+    DOES(&real, BACK_UP " && " BACK_UP_DB "db.blob && kluis backup verify kept/before.vault");
+    shell_open(&s, &(struct cluster_options){.nodes = 1});
+    DOES(&s, "cd '%s' && cp -a kept old-seal team.vault db.blob '%s'", cluster_dir(real.c),
+         cluster_dir(s.c));
+    cluster_free(real.c);
+    DOES(&s, IMPORT "--file kept/*.recovery --seal-file old-seal");
+    DOES(&s, "kluis backup verify kept/before.vault");
+    SAYS(&s, 7, "BLOB_GEOGRAPHY", "kluis backup verify team.vault");
+    SAYS(&s, 7, "BLOB_GEOGRAPHY", "kluis backup verify db.blob");
+    cluster_free(s.c);
+}
+
+/* Calls a method of the service Backups. The caller frees *response with kluis_bytes_free(). */
+static enum kluis_status call_backups(struct kluis_client *client, const char *method,
+                                      const ProtobufCMessage *request, uint8_t **response,
+                                      size_t *n)
+{
+    uint8_t packed[4096];
+    char path[64];
+
+    CHECK(protobuf_c_message_get_packed_size(request) <= sizeof packed);
+    (void)snprintf(path, sizeof path, "/kluis.v1.Backups/%s", method);
+    return kluis_call(client, path, packed, protobuf_c_message_pack(request, packed), true, NULL,
+                      30000, response, n);
+}
+
+/* No page is encrypted with a replaced key, whether its header is from before the reseal or was
+ * forged with the old seal. */
+TEST(backup_keys, reseal_ends_a_backup_in_progress)
+{
+    Kluis__V1__BackupBeginRequest begin = KLUIS__V1__BACKUP_BEGIN_REQUEST__INIT;
+    Kluis__V1__BackupReadRequest read = KLUIS__V1__BACKUP_READ_REQUEST__INIT;
+    Kluis__V1__BackupBeginResponse *begun;
+    struct kluis_client *client;
+    char vault[] = "team";
+    uint8_t *response = NULL;
+    struct shell s;
+    size_t n = 0;
+
+    open_with_vault(&s);
+    client = cluster_client(s.c);
+    begin.vault = read.vault = vault;
+    CHECK_EQ(call_backups(client, "Begin", &begin.base, &response, &n), KLUIS_OK);
+    begun = kluis__v1__backup_begin_response__unpack(NULL, n, response);
+    kluis_bytes_free(response, n);
+    read.head = begun->head;
+    read.cursor = begun->cursor;
+    CHECK_EQ(call_backups(client, "Read", &read.base, &response, &n), KLUIS_OK);
+    kluis_bytes_free(response, n);
+    DOES(&s, RESEAL);
+    CHECK_EQ(call_backups(client, "Read", &read.base, &response, &n), KLUIS_NOT_FOUND);
+    CHECK(strstr(kluis_last_error(), "the backup key was replaced") != NULL);
+    kluis__v1__backup_begin_response__free_unpacked(begun, NULL);
+    kluis_close(client);
+    cluster_free(s.c);
+}
+
+static void check_backups_are_refused(struct shell *s)
+{
+    SAYS(s, 4, EXPOSED, BACK_UP);
+    SAYS(s, 4, EXPOSED, "kluis backup run -d kept");
+    SAYS(s, 5, "BACKUP_KEY_EXPOSED", BACK_UP_DB "db.blob -o json");
+    SOON(s, 0, "could not replace the backup key", "kluis cluster status; true");
+    SOON(s, 0, "could not replace the backup key", "kluis cluster check; true");
+}
+
+static void check_backups_work(struct shell *s)
+{
+    DOES(s, BACK_UP " && " BACK_UP_DB "db.blob && kluis backup verify first.vault");
+    SOON(s, 0, "all is well", "kluis cluster status --query health");
+}
+
+TEST(backup_keys, reseal_with_15_older_keys_stops_backups)
+{
+    struct shell s;
+
+    open_with_vault(&s);
+    DOES(&s, "kluis operator key-status --query backupKey -o tsv >oldest");
+    DOES(&s, "for i in $(seq 15); do kluis operator rotate --backup-key -o none || exit; done");
+    DOES(&s,
+         "kluis vault backup -n team -f first.vault && kluis operator key-status -o json >keys");
+    SAYS(&s, 10, "vault and object backups are refused", RESEAL);
+    CHECK(strstr(s.out, "the seal is changed") != NULL);
+    DOES(&s, "kluis operator key-status -o json | cmp - keys");
+    cluster_kill(s.c, 0);
+    cluster_start(s.c, 0);
+    SOON(&s, 4, EXPOSED, BACK_UP);
+    check_backups_are_refused(&s);
+
+    /* Restores continue, and retiring a key only makes room. */
+    DOES(&s, "kluis vault create -n other && kluis vault restore -f first.vault -n other --objects "
+             "secret/db");
+    DOES(&s, "kluisd --operator-token seal | kluis operator retire --key-id $(cat oldest) --force "
+             "--proof-file -");
+    SAYS(&s, 4, EXPOSED, BACK_UP);
+    DOES(&s, "kluis operator rotate --backup-key");
+    check_backups_work(&s);
+    cluster_free(s.c);
+}
+
+TEST(backup_keys, reseal_needs_a_new_key_in_a_shared_file)
+{
+    struct shell s;
+    char line[4200];
+
+    open_with_vault(&s);
     DOES(&s, "kluisd --make-seal shared-key");
     (void)snprintf(line, sizeof line, "geography_key_file = %s/shared-key", cluster_dir(s.c));
     shell_configure(&s, line);
-    SAYS(&s, 0, UNSAVED, BACK_UP);
-    check_no_warning(&s, "kluis operator rotate --backup-key");
-    check_no_warning(&s, BACK_UP);
+    DOES(&s, "kluis operator rotate --backup-key && kluis vault backup -n team -f first.vault");
+    SAYS(&s, 10, "vault and object backups are refused", RESEAL);
+    check_backups_are_refused(&s);
+    SAYS(&s, 10, "vault and object backups are refused", "rm shared-key && " RESEAL);
+    DOES(&s, "kluisd --make-seal shared-key && " RESEAL);
+    check_backups_work(&s);
     cluster_free(s.c);
 }
 
@@ -69,10 +219,15 @@ TEST(backup_keys, permissions_of_a_backup_are_enough)
              "KLUIS_CLIENT_SECRET=%%s\\n' $1 $2 >login");
     SAYS(&s, 5, "FORBIDDEN", ". ./login; kluis backup run team -d kept --recovery-only");
     DOES(&s, "set -- $(cat timer); kluis vault set-policy --name team --spn $1 "
+             "--secret-permissions backup");
+    DOES(&s, ". ./login; mkdir one && " BACK_UP_DB "one/db --mode 0640");
+    SAYS(&s, 0, "640", "stat -c %%a one/cluster-*.recovery");
+    DOES(&s, "set -- $(cat timer); kluis vault set-policy --name team --spn $1 "
              "--secret-permissions backup --key-permissions backup "
              "--certificate-permissions backup");
     SAYS(&s, 5, "FORBIDDEN", ". ./login; kluis operator export-recovery -d kept");
     DOES(&s, ". ./login; kluis backup run team -d kept && ls kept/cluster-*.recovery");
+    DOES(&s, ". ./login; " BACK_UP " && cmp cluster-*.recovery one/cluster-*.recovery");
     cluster_free(s.c);
 }
 

@@ -567,7 +567,7 @@ TEST(seal, backup_keys_and_old_seal)
 {
     static const char retire[] =
         "kluis operator retire --key-id $(kluis operator key-status --output json | "
-        "jq -r '.olderBackupKeys | keys[0]')";
+        "jq -r '.olderBackupKeys | keys_unsorted[0]')";
     const uint64_t until_us = harness_now_us() + 2 * UINT64_C(1000) * WAIT_MS;
     struct site s;
 

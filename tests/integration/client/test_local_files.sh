@@ -42,7 +42,7 @@ for writer in "${writers[@]}"; do
     is old cat before
     is 600 stat -c %a elsewhere/real
 done
-rm elsewhere/real
+rm elsewhere/real elsewhere/cluster-*.recovery
 kluis secret download --name db --file link --force
 is new cat elsewhere/real
 is $'inner\nreal' ls elsewhere

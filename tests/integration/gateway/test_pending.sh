@@ -37,9 +37,7 @@ gives Wait "$names" GET /deletedcertificates
 gives Wait '.value[0].kid | split("/")[4]' GET /deletedkeys
 gives Unknown .policy.issuer.name GET /deletedcertificates/wait
 is Wait kluis certificate list-deleted --vault-name team --query '[0].name'
-kluis vault backup --name team --file team.vault -o none 2>warning
-kluis vault restore --file team.vault --name again -o none
-vault=again gives '' "$names" GET /deletedcertificates # A backup holds no requests.
+kluis vault backup --name team --file team.vault -o none
 gives b .tags.a POST /deletedcertificates/wait/recover
 gives '' "$names" GET /deletedcertificates
 gives '' "$names" GET /secrets
@@ -47,6 +45,23 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout ca.
 openssl x509 -req -inform DER -in wait.csr -CA ca.crt -CAkey ca.key -CAcreateserial -outform DER -out wait.der 2>/dev/null
 gives "$(url team)$c/Wait/$id b 6" '"\(.id) \(.tags.a) \(.policy.x509_props.validity_months)"' \
     POST $c/Wait/pending/merge '{"x5c":["'"$(base64 -w 0 wait.der)"'"]}'
+
+# ---- A vault backup holds the request and its key, whether the certificate is deleted or not.
+merge='{"x5c":["'"$(base64 -w 0 wait.der)"'"]}'
+refused 4 'waits to be signed' kluis vault restore --file team.vault --objects certificate/wait
+kluis backup rehearse team.vault -o none
+kluis vault restore --file team.vault --name again -o none
+vault=again gives b .tags.a POST /deletedcertificates/wait/recover
+kluis vault backup --name again --file again.vault -o none
+kluis vault restore --file again.vault --name third -o none
+kluis vault rotate-key --name third -o none
+vault=third gives "$id" '.id | split("/")[5]' POST $c/wait/pending/merge "$merge"
+
+# ---- A purge with backups keeps the key from coming back in a request, also in one of a copy.
+kluis certificate delete --vault-name third --name wait -o none
+kluis certificate purge --vault-name third --name wait --with-backups -o none
+kluis vault restore --file again.vault --name fourth -o none
+is '[]' kluis certificate pending list --vault-name fourth -o json
 
 # ---- A purge frees the name.
 gives inProgress .status POST $c/gone/create "$(policy Unknown)"

@@ -1,0 +1,99 @@
+/* Implements `kluis secret backup`, `kluis key backup` and `kluis certificate backup`. */
+#include "client/cli/backup/backup.h"
+#include "client/cli/commands.h"
+#include "client/cli/objects/object.h"
+#include "client/cli/output/output.h"
+#include "client/cli/util/util.h"
+
+#include <string.h>
+
+/* Makes sure that the key of a backup exists outside the cluster, before the backup is written.
+ * `seen` is as for kl_cli_recovery_store(). */
+static int keep_key(struct kl_cli *cli, const char *path, const struct kluis_blob *blob,
+                    uint64_t *seen)
+{
+    const char *dir = NULL;
+    int code;
+
+    if (blob->recovery_file_len == 0) {
+        return kl_cli_complain(cli, KL_CLI_OK,
+                               "warning: no recovery file was written, because the node runs an "
+                               "older release; run kluis operator export-recovery");
+    }
+    if (strcmp(path, "-") == 0) {
+        return blob->key_saved
+                   ? KL_CLI_OK
+                   : kl_cli_complain(cli, KL_CLI_CONFLICT,
+                                     "no backup was written, because its key exists only in the "
+                                     "cluster; give --file a file name, or first run kluis "
+                                     "operator export-recovery");
+    }
+    code = kl_cli_directory_of(cli, path, &dir);
+    return code == KL_CLI_OK
+               ? kl_cli_recovery_store(cli, dir,
+                                       kl_bytes_of(blob->recovery_file, blob->recovery_file_len),
+                                       seen, &path)
+               : code;
+}
+
+/* The caller frees *blob, also after a failure. */
+static int fetch(struct kl_cli *cli, const char *path, struct kluis_blob **blob)
+{
+    uint64_t seen = 0;
+    uint64_t before;
+    int code;
+
+    do {
+        struct kl_cli_progress *progress = kl_cli_progress_start(cli, "backing up");
+        enum kluis_status st;
+
+        kluis_blob_free(*blob);
+        *blob = NULL;
+        st = cli->kind->backup(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), 0, blob);
+        kl_cli_progress_end(progress);
+        before = seen;
+        code = st == KLUIS_OK ? keep_key(cli, path, *blob, &seen) : kl_cli_failed(cli, st);
+    } while (code == KL_CLI_OK && seen != before);
+    return code;
+}
+
+static int deliver(struct kl_cli *cli, const char *path, const struct kluis_blob *blob)
+{
+    static const struct kl_cli_column columns[] = {
+        {"File", "file"}, {"Bytes", "bytes"}, {"Versions", "versions"}};
+    const int code = kl_cli_write(cli, path, blob->data, blob->len, cli->args.given[KL_OPT_FORCE]);
+    json_t *result;
+
+    if (code != KL_CLI_OK || strcmp(path, "-") == 0) {
+        kl_cli_say_age(cli);
+        return code;
+    }
+    result = kl_cli_must(json_object());
+    kl_cli_put(result, "file", kl_cli_text(path));
+    kl_cli_put(result, "bytes", json_integer((json_int_t)blob->len));
+    kl_cli_put(result, "versions", json_integer(blob->version_count));
+    return kl_cli_print(cli, result, KL_CLI_COLUMNS(columns));
+}
+
+int kl_cli_object_backup(struct kl_cli *cli)
+{
+    const char *path = cli->args.text[KL_OPT_FILE];
+    struct kluis_blob *blob = NULL;
+    int code;
+
+    if (strcmp(path, "-") == 0 && cli->world->out_terminal != NULL) {
+        return kl_cli_complain(cli, KL_CLI_USAGE,
+                               "a backup is binary and is not written to a terminal; redirect the "
+                               "output or give --file a file name");
+    }
+    code = kl_cli_may_write(cli, path, cli->args.given[KL_OPT_FORCE]);
+    if (code != KL_CLI_OK) {
+        return code;
+    }
+    code = fetch(cli, path, &blob);
+    if (code == KL_CLI_OK) {
+        code = deliver(cli, path, blob);
+    }
+    kluis_blob_free(blob);
+    return code;
+}
