@@ -58,7 +58,7 @@ static const struct kl_cli_hint general_hints[] = {
      "restore into a vault of the subscription that the backup was made in"},
     {KLUIS_BLOB_GEOGRAPHY,
      "you need a cluster of the backup's geography, the recovery file of the cluster that "
-     "made the backup (cluster-ID.recovery, beside the files of kluis backup run), and "
+     "made the backup (cluster-ID.recovery, beside the backup), and "
      "that cluster's seal: run kluis operator import-recovery. Without a recovery file, "
      "use that cluster's geography_key_file or a cluster backup that holds the key. A key "
      "that was retired here cannot be imported"},

@@ -89,7 +89,8 @@ TEST(backup_keys, old_seal_opens_no_later_backup)
     struct shell s;
 
     open_with_vault(&real);
-    DOES(&real, "kluis vault backup --name team --file kept/before.vault && " RESEAL);
+    DOES(&real, "kluis vault backup --name team --file kept/before.vault");
+    DOES(&real, "kluis operator export-recovery --directory kept && " RESEAL);
     DOES(&real, BACK_UP " && " BACK_UP_DB "db.blob && kluis backup verify kept/before.vault");
     shell_open(&s, &(struct cluster_options){.nodes = 1});
     DOES(&s, "cd '%s' && cp -a kept old-seal team.vault db.blob '%s'", cluster_dir(real.c),
