@@ -7,6 +7,7 @@
 #include "server/auth/roles.h"
 
 #include "common/names.h"
+#include "server/auth/exclusions.h"
 
 #include <assert.h>
 #include <stdio.h>
@@ -155,7 +156,7 @@ static bool fits(const char *pattern, const char *skip, size_t skip_n, const cha
     }
 }
 
-static bool covers(const char *pattern, const char *action)
+bool kl_action_matches(const char *pattern, const char *action)
 {
     const char *middle = strstr(pattern, "/*/");
 
@@ -165,7 +166,17 @@ static bool covers(const char *pattern, const char *action)
 static bool any_covers(const char *const *patterns, size_t n, const char *action)
 {
     for (size_t i = 0; i < n; i++) {
-        if (covers(patterns[i], action)) {
+        if (kl_action_matches(patterns[i], action)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool any_means(const char *const *entries, size_t n, bool data, const char *action)
+{
+    for (size_t i = 0; i < n; i++) {
+        if (kl_void_exclusion_means(entries[i], data, action)) {
             return true;
         }
     }
@@ -174,8 +185,10 @@ static bool any_covers(const char *const *patterns, size_t n, const char *action
 
 static bool excludes(const struct kl_role *role, bool data, const char *action)
 {
-    return data ? any_covers(role->not_data_actions, role->not_data_actions_n, action)
-                : any_covers(role->not_actions, role->not_actions_n, action);
+    return (data ? any_covers(role->not_data_actions, role->not_data_actions_n, action)
+                 : any_covers(role->not_actions, role->not_actions_n, action)) ||
+           any_means(role->not_actions, role->not_actions_n, false, action) ||
+           any_means(role->not_data_actions, role->not_data_actions_n, true, action);
 }
 
 static bool allows(const struct kl_role *role, bool data, const char *action)
@@ -226,31 +239,6 @@ uint64_t kl_role_permissions(const struct kl_role *role)
                                  : permission_mask & ~BIT(KL_PERMISSION_ROLE_ASSIGN);
 }
 
-bool kl_exclusion_is_void(const char *pattern, bool data)
-{
-    /* Azure's data actions that kluis does not implement. A role written for Azure may still
-     * exclude them. */
-    static const char *const unused[] = {VAULT "keys/release/", VAULT "storageaccounts/",
-                                         KV "managedHsm"};
-    bool matches = false;
-
-    if (strpbrk(pattern, " \t") != NULL) {
-        return true;
-    }
-    for (size_t i = 0; i < ACTIONS; i++) {
-        matches = matches || (actions[i].data && covers(pattern, actions[i].action));
-    }
-    matches = matches || covers(pattern, SECRET_UPDATE);
-    if (!data) { /* Azure has keys/read in both lists, and a wildcard may match actions in both. */
-        return matches && strchr(pattern, '*') == NULL && !is_word(pattern, VAULT "keys/read");
-    }
-    for (size_t i = 0; i < sizeof unused / sizeof unused[0]; i++) {
-        matches = matches || strncasecmp(pattern, unused[i], strlen(unused[i])) == 0;
-    }
-    return !matches && (strncasecmp(pattern, KV, strlen(KV)) == 0 ||
-                        strncasecmp(pattern, AUTH, strlen(AUTH)) == 0);
-}
-
 /* ---- methods with an action of their own ---- */
 
 static const struct kl_method_action methods[] = {
@@ -293,6 +281,36 @@ const struct kl_method_action *kl_method_actions(size_t *n)
 {
     *n = METHODS;
     return methods;
+}
+
+bool kl_action_at(size_t i, struct kl_action *out)
+{
+    if (i < ACTIONS) {
+        *out = (struct kl_action){actions[i].action, kl_permission_name(actions[i].permission),
+                                  actions[i].data};
+    } else if (i < ACTIONS + METHODS) {
+        const struct kl_method_action *m = &methods[i - ACTIONS];
+
+        *out = (struct kl_action){m->action, "", kl_permission_is_data(m->permission)};
+    }
+    return i < ACTIONS + METHODS;
+}
+
+bool kl_role_misplaces_exclusion(const struct kl_role *role, const char *entry)
+{
+    struct kl_action action;
+    bool misplaced = false;
+
+    for (size_t i = 0; kl_action_at(i, &action); i++) {
+        if (!kl_action_matches(entry, action.text)) {
+            continue;
+        }
+        if (!action.data && any_covers(role->actions, role->actions_n, action.text)) {
+            return false;
+        }
+        misplaced = misplaced || (action.data && allows(role, true, action.text));
+    }
+    return misplaced;
 }
 
 /* Returns the method's index in methods[], or METHODS if the permission alone decides. */

@@ -91,9 +91,19 @@ bool kl_role_assignable_at(const struct kl_role *role, const struct kl_realm *pl
 bool kl_role_is_scoped(const struct kl_role *role);
 /* Returns an action that the role excludes but that a release before feature level 12 would allow, or NULL. */
 const char *kl_role_newer_exclusion(const struct kl_role *role);
-/* Returns true if an entry of notActions (or, with `data`, of notDataActions) is evidently a mistake and excludes nothing:
- * it has blanks, it belongs in the other list, or it matches no data action of Key Vault although it names that provider. */
-bool kl_exclusion_is_void(const char *pattern, bool data);
+/* Returns true if an entry of the role's notActions takes away none of its management actions, but
+ * matches a data action that it allows. */
+bool kl_role_misplaces_exclusion(const struct kl_role *role, const char *entry);
+
+struct kl_action {
+    const char *text;
+    const char *permission_name; /* It is "" for the action of a single method. */
+    bool data;
+};
+/* Gets action i of those that kluis checks, which may repeat. Returns false past the last one. */
+bool kl_action_at(size_t i, struct kl_action *out);
+/* Returns true if an entry of a role matches the action. Case is ignored. */
+bool kl_action_matches(const char *pattern, const char *action);
 /* Returns Azure's action for a permission, or "" if no role can grant it. Sets *data if it is a
  * data action. */
 const char *kl_permission_action(enum kl_permission permission, bool *data);

@@ -1,4 +1,5 @@
 /* Lists, creates, updates and deletes role definitions: Azure's built-in roles and custom roles. */
+#include "server/auth/exclusions.h"
 #include "server/core/level.h"
 #include "server/handlers/access/principals.h"
 #include "server/handlers/access/roles.h"
@@ -190,9 +191,11 @@ static enum kl_status check_exclusions(struct kl_call *call, bool data, size_t n
     for (size_t i = 0; i < n; i++) {
         if (kl_exclusion_is_void(texts[i], data)) {
             (void)snprintf(explanation, sizeof explanation,
-                           "entry %zu matches no %s, so it would exclude nothing; check its "
-                           "spelling, or move it to %s",
+                           "entry %zu matches no %s, so it would exclude nothing; write "
+                           "the action in full, as in %s, or move it to %s",
                            i + 1, data ? "data action" : "management action",
+                           data ? "Microsoft.KeyVault/vaults/secrets/purge/action"
+                                : "Microsoft.KeyVault/vaults/delete",
                            data ? "notActions" : "notDataActions");
             return kl_call_field(call, KL_INVALID_ARGUMENT,
                                  data ? "role.not_data_actions" : "role.not_actions", explanation);
@@ -318,6 +321,14 @@ static enum kl_status check_stored(struct kl_call *call, const struct kl_role *r
         return kl_call_field(call, KL_INVALID_ARGUMENT, "role.actions",
                              "the role must allow at least one action that kluis supports, such as "
                              "Microsoft.KeyVault/vaults/read");
+    }
+    for (size_t i = 0; i < role->not_actions_n; i++) {
+        if (kl_role_misplaces_exclusion(role, role->not_actions[i])) {
+            return kl_call_field(
+                call, KL_INVALID_ARGUMENT, "role.not_actions",
+                "an entry matches only data actions of this role, which notActions "
+                "never excludes; move it to notDataActions, or remove it");
+        }
     }
     /* Require feature level 12 if older nodes would ignore the role's scopes or exclusions, or
      * would know none of its actions. */

@@ -331,7 +331,7 @@ def fill_roles(cluster):
     query = "?api-version=2022-04-01"
 
     def permissions(i):
-        actions = [f"{k}/".ljust(200 if i == 499 else 0, "a") for k in range(100 if i >= 475 else 1)]
+        actions = [f"x.{k}/".ljust(200 if i == 499 else 0, "a") for k in range(100 if i >= 475 else 1)]
         return [{"actions": ["Microsoft.KeyVault/vaults/read", *actions[1:]],
                  **dict.fromkeys(("notActions", "dataActions", "notDataActions"), actions)}]
 

@@ -1,4 +1,5 @@
 /* Tests that a role's exclusions, assignable scopes and condition are enforced. */
+#include "server/auth/exclusions.h"
 #include "server/core/level.h"
 #include "server/core/records/store_keys.h"
 #include "tests/unit/rpc/fixtures/people.h"
@@ -285,11 +286,103 @@ TEST(roles, limits_that_would_not_hold_are_refused)
     check_refused(f, (struct spec){.data = SECRETS "*", .not_data = SECRETS "get"},
                   KL_INVALID_ARGUMENT, "role.not_data_actions");
     define(f,
-           (struct spec){.data = "*",
+           (struct spec){.action = "*",
+                         .data = SECRETS "*",
                          .not_action = "Microsoft.KeyVault/vaults/keys/read",
                          .not_data = "Microsoft.KeyVault/vaults/keys/release/action"},
            "/", id);
     fix_free(f);
+}
+
+/* A mistaken exclusion is refused, and in a stored role it takes away exactly what it means. */
+TEST(roles, mistaken_exclusions)
+{
+#define LOSES(name) KL_PERMISSION_BIT(KL_PERMISSION_##name)
+    static const char *const all[] = {"*"};
+    static const struct {
+        const char *entry;
+        bool data;
+        uint64_t lost;
+    } cases[] = {
+        {"secrets/purge", true, LOSES(SECRET_PURGE)},
+        {"secrets/purge", false, LOSES(SECRET_PURGE)},
+        {"secrets/get", true, LOSES(SECRET_GET)},
+        {"*/purge", true,
+         LOSES(SECRET_PURGE) | LOSES(KEY_PURGE) | LOSES(CERTIFICATE_PURGE) | LOSES(VAULT_PURGE)},
+        {"Microsoft.KeyVaults/vaults/secrets/purge/action", true, LOSES(SECRET_PURGE)},
+        {"Microsoft.KeyValt/vaults/delete", false, LOSES(VAULT_DELETE)},
+        {"KeyVault/vaults/secrets/purge/action", true, LOSES(SECRET_PURGE)},
+        {" " SECRETS "purge/action", true, LOSES(SECRET_PURGE)},
+        {SECRETS "getSecret/action", false, LOSES(SECRET_GET)},
+        {"Microsoft.KeyVault/vaults/delete", true, LOSES(VAULT_DELETE)},
+        {"Microsoft.KeyVault/vaults/purge/action", false, LOSES(VAULT_PURGE)},
+        {"Microsoft.Authorization/roleAssignment/write", false, LOSES(ROLE_ASSIGN)},
+        {"roles/assign", false, LOSES(ROLE_ASSIGN)},
+        {"Kluis.Cluster/nodes/admin/action", false, 0},
+        {"*/prge", true, 0},
+        {"nonsense", false, 0},
+    };
+#undef LOSES
+    const struct kl_role everything = {
+        .actions = all, .actions_n = 1, .data_actions = all, .data_actions_n = 1};
+    struct fix *f = people_new();
+
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        const bool data = cases[i].data;
+        struct kl_role role = everything;
+        struct spec s = {.action = "*", .data = "*"};
+
+        *(data ? &s.not_data : &s.not_action) = cases[i].entry;
+        check_refused(f, s, KL_INVALID_ARGUMENT,
+                      data ? "role.not_data_actions" : "role.not_actions");
+        role.not_actions = role.not_data_actions = &cases[i].entry;
+        *(data ? &role.not_data_actions_n : &role.not_actions_n) = 1;
+        CHECK_EQ(kl_role_permissions(&everything) ^ kl_role_permissions(&role), cases[i].lost);
+    }
+    check_refused(f, (struct spec){.action = "*", .data = SECRETS "*", .not_action = SECRETS "*"},
+                  KL_INVALID_ARGUMENT, "role.not_actions");
+    check_refused(f, (struct spec){.data = SECRETS "*", .not_action = "*/purge/action"},
+                  KL_INVALID_ARGUMENT, "role.not_actions");
+    fix_free(f);
+}
+
+/* Azure's role documents exclude actions that kluis lacks. Those take nothing away. */
+TEST(roles, exclusions_of_other_actions_stay)
+{
+    static const char *const all[] = {"*"};
+    static const char *const management[] = {"Microsoft.Compute/galleries/share/action",
+                                             "Microsoft.RecoveryServices/vaults/delete",
+                                             "Microsoft.Automation/*",
+                                             "Microsoft.ResourceHealth/*",
+                                             "Microsoft.Authorization/elevateAccess/Action",
+                                             "Microsoft.Authorization/denyAssignments/write",
+                                             "Microsoft.Authorization/locks/*",
+                                             "Microsoft.Resources/deploymentStacks/delete",
+                                             "Microsoft.Resources/deployments/*",
+                                             "Microsoft.KeyVault/managedHsms/*",
+                                             "Microsoft.KeyVault/vaults/secrets/write",
+                                             "*/listKeys/action"};
+    static const char *const data[] = {
+        "Microsoft.Storage/storageAccounts/blobServices/containers/blobs/delete",
+        "Microsoft.ContainerService/managedClusters/secrets/*",
+        "Microsoft.AppConfiguration/configurationStores/keyValues/write",
+        "Microsoft.KeyVault/vaults/storageaccounts/*", "*/blobs/delete"};
+    struct kl_role role = {
+        .actions = all, .actions_n = 1, .data_actions = all, .data_actions_n = 1};
+    const uint64_t everything = kl_role_permissions(&role);
+
+    role.not_actions = management;
+    role.not_actions_n = sizeof management / sizeof management[0];
+    role.not_data_actions = data;
+    role.not_data_actions_n = sizeof data / sizeof data[0];
+    CHECK_EQ(kl_role_permissions(&role), everything);
+    for (size_t i = 0; i < role.not_actions_n; i++) {
+        CHECK(!kl_exclusion_is_void(management[i], false));
+        CHECK(!kl_role_misplaces_exclusion(&role, management[i]));
+    }
+    for (size_t i = 0; i < role.not_data_actions_n; i++) {
+        CHECK(!kl_exclusion_is_void(data[i], true));
+    }
 }
 
 TEST(roles, assignable_scopes)
