@@ -179,9 +179,6 @@ static const char *token_hint(const struct kl_cli *cli, enum kluis_status status
     if (!found->token_file_is_fallback || kl_cli_has_logged_in(cli)) {
         return NULL;
     }
-    if (found->login_expired) {
-        return "your login has expired; log in again: kluis login";
-    }
     return status == KLUIS_FORBIDDEN
                ? "the static token of the env file was used, because you are not logged in at "
                  "these endpoints; run kluis login as a principal that has the permission"
@@ -204,8 +201,11 @@ static const char *credentials_hint(const struct kl_cli *cli, enum kl_reason rea
         return login_hint(cli);
     }
     if (s->session != NULL && s->found->token_file_is_fallback) {
-        return "log in again: kluis login; to use the static token of the env file instead, run "
-               "kluis logout";
+        return s->token == NULL
+                   ? "you logged in at other endpoints; run kluis login for these endpoints, or "
+                     "kluis logout to use the static token of the env file"
+                   : "log in again: kluis login; to use the static token of the env file instead, "
+                     "run kluis logout";
     }
     if (s->session != NULL) {
         return s->token == NULL

@@ -185,7 +185,8 @@ KLUIS_API enum kluis_status kluis_open(const struct kluis_options *options,
  * profile means standard input.
  *
  * A cluster's env file sets KLUIS_TOKEN_FALLBACK to the value of KLUIS_TOKEN_FILE. While the two
- * are equal, that token file is used only if no unexpired session is saved for these endpoints.
+ * are equal, that token file is used only if KLUIS_CLIENT_ID is not set and no session is saved,
+ * not even one that has expired or is for other endpoints.
  *
  * The client follows later changes of the CA, token, session, secret and certificate files. The
  * profile, standard input and pipes are read once.
@@ -216,9 +217,8 @@ struct kluis_settings {
     const char *unused_login;
     const char *profile_token_file; /* token_file in the profile, even if it is not used */
     bool token_file_is_fallback;    /* KLUIS_TOKEN_FILE is set, and yields to a login. */
-    /* That token file is used although a login is saved, because the login has expired or is for
-     * other endpoints. `warning` then says so, and a program should show it. */
-    bool login_expired, login_elsewhere;
+    bool login_expired,
+        login_elsewhere; /* Always false: a saved login never yields to that file. */
 };
 /* Returns the value of an environment variable, or NULL if it is not set. The string must stay
  * valid until kluis_settings_load() returns. A program can return its own options here to give them

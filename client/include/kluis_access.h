@@ -66,7 +66,7 @@ KLUIS_API enum kluis_status kluis_use_settings(struct kluis_client *client,
 /* Wipes and frees a login result, including its token. Accepts NULL. */
 KLUIS_API void kluis_login_free(struct kluis_login *login);
 
-/* Changes the password of the user as whom the client is logged in, and ends the user's refresh
+/* Changes the password of the user as whom the client is logged in, and ends all of the user's
  * tokens. The client keeps its old credentials, so call kluis_login() with the new password next.
  * Returns KLUIS_INVALID_ARGUMENT if the current password is wrong or the new one does not have 12
  * to 1,024 bytes, and KLUIS_EXHAUSTED after too many wrong passwords. Blocks for up to

@@ -9,8 +9,8 @@
  *
  * The env file of a cluster sets KLUIS_TOKEN_FILE, which scripts and earlier releases read, and
  * sets KLUIS_TOKEN_FALLBACK to the same text. While both are equal, the token file yields to a
- * login. The env file writes the path as DIR/./NAME, so that a script that sets KLUIS_TOKEN_FILE to
- * the same file still overrides the login.
+ * service and to any saved login. The env file writes the path as DIR/./NAME, so that a script that
+ * sets KLUIS_TOKEN_FILE to the same file still overrides them.
  *
  * Earlier releases reject unknown keys and may share the profile. The vault line may therefore
  * start with "#+ ", which they read as a comment.
@@ -508,7 +508,7 @@ struct login {
     char path[PATH_LEN_MAX];
 };
 
-/* Reads the saved session. An unreadable file is ignored, since the next login replaces it. */
+/* Reads the saved session. An unreadable file gives no token, and the next login replaces it. */
 static enum kl_status read_login(const struct source *from, struct found *f, struct login *out)
 {
     char unused[1];
@@ -555,44 +555,39 @@ static void advise(const struct source *from, const char *before, const char *af
     }
 }
 
-/* Warns that the token file replaces the saved login, after any warning about that file. */
-static void warn_of_fallback(const char *path, const struct login *login, struct found *f)
-{
-    const size_t n = strlen(f->warning);
-
-    f->settings.login_expired = login->here;
-    f->settings.login_elsewhere = !login->here;
-    (void)snprintf(f->warning + n, sizeof f->warning - n,
-                   "%s%s, so the static token in %s is used; run kluis login to log in again, or "
-                   "kluis logout to keep using the token",
-                   n == 0 ? "" : "; also, ",
-                   login->here ? "your login has expired" : "you logged in at other endpoints",
-                   path);
-    f->settings.warning = f->warning;
-}
-
-/* Loads the token file of a cluster's env file, or the credentials that it yields to. A login that
- * has expired does not stop the scripts that rely on the token file. */
+/* Loads the token file of a cluster's env file, or the credentials that it yields to. It also yields
+ * to unusable ones, because it usually has more permissions than the identity that the user chose. */
 static enum kl_status find_fallback(const struct source *from, const char *path,
                                     const struct login *login, struct found *f)
 {
     const char *client = from->env(from->ctx, "KLUIS_CLIENT_ID");
-    const bool gone = access(path, F_OK) != 0;
+    struct stat unused;
     enum kl_status st;
 
-    if (client != NULL && (login->current || gone)) {
+    if (client != NULL) {
         f->settings.unused_login = login->current ? login->saved.name : NULL;
         return find_client(from, client, f);
     }
-    if (login->current || (login->here && gone)) {
+    if (login->saved.token != NULL) {
         use_login(login, f);
         return KL_OK;
+    }
+    if (from->env(from->ctx, "KLUIS_CLIENT_SECRET") != NULL ||
+        from->env(from->ctx, "KLUIS_CLIENT_SECRET_FILE") != NULL ||
+        from->env(from->ctx, "KLUIS_CLIENT_CERTIFICATE_FILE") != NULL) {
+        return complain(from, KL_INVALID_ARGUMENT,
+                        "a service's secret or certificate is set, but KLUIS_CLIENT_ID is empty; "
+                        "set it, or unset all KLUIS_CLIENT_ variables to use the static token");
+    }
+    if (lstat(login->path, &unused) == 0) {
+        return complain(from, KL_IO,
+                        "cannot read the login in %s; run kluis login, or kluis logout to use the "
+                        "static token",
+                        login->path);
     }
     st = read_token(from, "token file", path, f, &f->settings.token);
     if (st != KL_OK) {
         advise(from, "to work without this file, log in with ", "kluis login");
-    } else if (login->saved.token != NULL) {
-        warn_of_fallback(path, login, f);
     }
     return st;
 }

@@ -60,7 +60,7 @@ export function changePassword() {
   const field = (label, name, autocomplete, hint) => input(label, name, { required: true, type: 'password', autocomplete, hint });
   ask({
     title: 'Change password',
-    text: 'Your other sessions end within 65 minutes.',
+    text: 'Your other sessions end at once.',
     fields: [
       field('Current password', 'current', 'current-password'),
       field('New password', 'new', 'new-password', 'At least 12 characters.'),

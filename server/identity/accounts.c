@@ -5,6 +5,7 @@
 #include "common/names.h"
 #include "server/auth/jwt.h"
 #include "server/core/level.h"
+#include "server/identity/trust.h"
 
 #include <stdio.h>
 #include <strings.h>
@@ -21,7 +22,9 @@ enum fit {
     /* The address is marked as unverified or was recorded for another account, or the value differs
      * from the link in case. */
     FIT_DOUBTFUL,
-    FIT_UNCONFIRMED, /* The token does not say whether the address is verified. */
+    /* The token does not say whether the address is verified. That reveals a duplicate, but allows
+     * no login. */
+    FIT_UNCONFIRMED,
     FIT_CLAIM,
     FIT_SUBJECT, /* The link has recorded the token's "sub". */
 };
@@ -89,20 +92,11 @@ static enum kl_status check_pin(const struct search *s, const Kluis__Item__Princ
 
 /* ---- comparing the token with the issuer's links ---- */
 
-/* Returns the claim in which an issuer says that it has verified `claim`, or NULL if there is none
- * (OpenID Connect Core 1.0, 5.1). */
-static const char *verification_of(const char *claim)
-{
-    return strcmp(claim, "email") == 0          ? "email_verified"
-           : strcmp(claim, "phone_number") == 0 ? "phone_number_verified"
-                                                : NULL;
-}
-
 /* Returns true for a claim that stands for one account. Any other claim, such as a role or a domain,
  * may have the same value for many people, or describe a permission that can be taken away. */
 static bool names_one_account(const char *claim)
 {
-    return verification_of(claim) != NULL || strcmp(claim, "oid") == 0 ||
+    return kl_verification_of(claim) != NULL || strcmp(claim, "oid") == 0 ||
            strcmp(claim, "upn") == 0 || strcmp(claim, "preferred_username") == 0;
 }
 
@@ -122,7 +116,7 @@ static bool has_recorded_another(const struct search *s, const Kluis__Item__Prin
 static enum fit fit_of(const struct search *s, const Kluis__Item__PrincipalName *link)
 {
     const struct kl_jwt *jwt = s->account->jwt;
-    const char *verified = verification_of(link->claim);
+    const char *verified = kl_verification_of(link->claim);
     const char *text = kl_jwt_text(jwt, link->claim);
 
     if (s->subject[0] != '\0' && strcmp(link->linked_subject, s->subject) == 0) {
@@ -136,7 +130,7 @@ static enum fit fit_of(const struct search *s, const Kluis__Item__PrincipalName 
     if (verified != NULL && has_recorded_another(s, link)) {
         return FIT_DOUBTFUL;
     }
-    if (verified == NULL || kl_jwt_flag(jwt, verified, false)) {
+    if (kl_trust_vouches(s->account->issuer, jwt, link->claim)) {
         return FIT_CLAIM;
     }
     return kl_jwt_flag(jwt, verified, true) ? FIT_UNCONFIRMED : FIT_DOUBTFUL;
@@ -235,7 +229,7 @@ static enum kl_status choose_link(struct search *s, struct match **out)
     for (size_t i = 0; i < s->n; i++) {
         struct match *m = &s->matches[i];
 
-        if (s->account->signs_on ? !is_personal(s, m) : m->fit == FIT_DOUBTFUL) {
+        if (s->account->signs_on ? !is_personal(s, m) : m->fit < FIT_CLAIM) {
             continue;
         }
         two = two || (best != NULL &&

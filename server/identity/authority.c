@@ -499,30 +499,40 @@ static enum kl_status copy_claimed(struct proven *to, const char *claimed)
     return claimed != NULL && to->claimed == NULL ? KL_NO_MEMORY : KL_OK;
 }
 
+/* Returns the decimal number in a string claim, or 0. */
+static uint64_t number_in(const struct kl_jwt *jwt, const char *claim)
+{
+    const char *text = kl_jwt_text(jwt, claim);
+    uint64_t number;
+
+    return text != NULL && kl_number_parse(text, 0, UINT64_MAX, &number) == KL_OK ? number : 0;
+}
+
 /* Refuses a verified token that a revocation has ended. A cached token needs no such check, because
- * every change to a principal empties the cache. */
+ * every change to a principal or an issuer empties the cache. */
 static enum kl_status check_revocations(const struct kl_authority *a, const struct kl_jwt *jwt,
                                         const char *principal_id, char *why, size_t why_len)
 {
     struct kl_group *metadata = a->o.metadata(a->o.ctx);
-    const char *claim = kl_jwt_text(jwt, KL_CLAIM_SERIAL);
+    const char *origin = kl_jwt_text(jwt, KL_CLAIM_ORIGIN);
     struct kl_metadata_entry e;
     struct kl_arena scratch;
     struct kl_read read;
-    uint64_t serial;
+    uint64_t generation = 0;
     enum kl_status st;
 
-    if (claim == NULL || kl_number_parse(claim, 0, UINT64_MAX, &serial) != KL_OK) {
-        serial = 0;
-    }
     if (metadata == NULL || kl_group_read_local(metadata, &read) != KL_OK) {
         return KL_UNAVAILABLE;
     }
     kl_arena_init(&scratch);
     st = kl_metadata_get(&read.view, &scratch, KL_ITEM_PRINCIPAL, principal_id, &e);
+    if (st == KL_OK && e.value != NULL) {
+        st = kl_issuer_generation(&read.view, &scratch, e.value, origin, &generation);
+    }
     kl_group_read_local_end(metadata, &read);
     if (st == KL_OK && e.value != NULL &&
-        kl_token_is_revoked(e.value, kl_jwt_text(jwt, KL_CLAIM_ORIGIN), serial)) {
+        (kl_token_is_revoked(e.value, origin, number_in(jwt, KL_CLAIM_SERIAL)) ||
+         number_in(jwt, KL_CLAIM_GENERATION) < generation)) {
         (void)snprintf(why, why_len, "the access token was revoked; log in again");
         st = KL_UNAUTHENTICATED;
     }

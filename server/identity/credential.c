@@ -129,3 +129,25 @@ bool kl_token_is_revoked(const Kluis__Item__Principal *principal, const char *cr
     }
     return false;
 }
+
+enum kl_status kl_issuer_generation(const struct kl_view *view, struct kl_arena *arena,
+                                    const Kluis__Item__Principal *principal,
+                                    const char *credential_id, uint64_t *out)
+{
+    struct kl_metadata_entry e = {NULL, NULL};
+
+    for (size_t i = 0; credential_id != NULL && e.value == NULL && i < principal->n_federated;
+         i++) {
+        char id[KL_UUID_LEN + 1];
+        enum kl_status st = kl_federated_id(principal->federated[i], id);
+
+        if (st == KL_OK && strcmp(id, credential_id) == 0) {
+            st = kl_metadata_get(view, arena, KL_ITEM_TRUST, principal->federated[i]->issuer, &e);
+        }
+        if (st != KL_OK) {
+            return st;
+        }
+    }
+    *out = e.value == NULL ? 0 : ((const Kluis__Item__TrustedIssuer *)e.value)->generation;
+    return KL_OK;
+}

@@ -7,6 +7,10 @@
  * while its earlier ones stay revoked. A token of a release before feature level 18 names no
  * credential, so every revocation of its principal ends it.
  *
+ * A trusted issuer has a generation, which rises when a change of its settings stops accepting tokens
+ * that it accepted before. A token from a federated credential carries the generation that its login
+ * saw, and ends with it.
+ *
  * A node without a leader may accept a credential that was revoked elsewhere. Every node therefore
  * accepts such a token only while its own replica still has the credential. Its claim "cred" is:
  *   ID        the id of a client secret or certificate
@@ -21,6 +25,7 @@
 
 #define KL_CLAIM_ORIGIN     "cid"
 #define KL_CLAIM_SERIAL     "rev"
+#define KL_CLAIM_GENERATION "gen"
 #define KL_CLAIM_CREDENTIAL "cred"
 enum { KL_CREDENTIAL_CLAIM_SIZE = KL_UUID_LEN + 1 + KL_JWT_KID_MAX + 1 };
 
@@ -46,5 +51,16 @@ uint64_t kl_revocation_serial(const Kluis__Item__Principal *principal);
 /* Returns true if a token with this credential id, which may be NULL, and serial is revoked. */
 bool kl_token_is_revoked(const Kluis__Item__Principal *principal, const char *credential_id,
                          uint64_t serial);
+/* Returns the next serial or generation. The time keeps them rising even if the cluster is restored
+ * from an older backup. */
+static inline uint64_t kl_serial_after(uint64_t last, uint64_t time_ms)
+{
+    return time_ms > last ? time_ms : last + 1;
+}
+/* Reads the generation of the issuer of the principal's federated credential with this id, which may
+ * be NULL. It is 0 for any other id. */
+KL_MUST_USE enum kl_status kl_issuer_generation(const struct kl_view *view, struct kl_arena *arena,
+                                                const Kluis__Item__Principal *principal,
+                                                const char *credential_id, uint64_t *out);
 
 #endif

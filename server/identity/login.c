@@ -291,6 +291,19 @@ static enum kl_status check_assertion(const struct kl_login *l, const struct kl_
 
 /* ---- tokens of trusted issuers ---- */
 
+static bool has_unverified_address(const struct kl_account *account)
+{
+    static const char *const claims[] = {"email", "phone_number"};
+
+    for (size_t i = 0; i < sizeof claims / sizeof claims[0]; i++) {
+        if (kl_jwt_item(account->jwt, claims[i], 0) != NULL &&
+            !kl_trust_vouches(account->issuer, account->jwt, claims[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Finds the enabled principal that a verified federated token maps to. */
 static enum kl_status map(const struct kl_login *l, const struct kl_account *account,
                           struct kl_changes *changes, struct kl_session *out, char *why,
@@ -300,11 +313,12 @@ static enum kl_status map(const struct kl_login *l, const struct kl_account *acc
 
     if (st == KL_OK && out->who.value == NULL) {
         return refuse(why, why_len,
-                      kl_jwt_flag(account->jwt, "email_verified", true)
-                          ? "no principal has a federated credential that matches the token's "
-                            "issuer and its subject or another claim"
-                          : "no principal has a federated credential that matches the token; its "
-                            "email address does not count, because the issuer has not verified it");
+                      has_unverified_address(account)
+                          ? "no principal has a federated credential that matches the token; its "
+                            "address does not count, because the issuer has not verified it (see "
+                            "--controls-addresses)"
+                          : "no principal has a federated credential that matches the token's "
+                            "issuer and its subject or another claim");
     }
     if (st == KL_OK && ((const Kluis__Item__Principal *)out->who.value)->disabled) {
         out->reason = KL_REASON_PRINCIPAL_DISABLED;
@@ -365,9 +379,9 @@ static enum kl_status check_foreign(const struct kl_login *l, const struct kl_pr
         st = refuse(why, why_len,
                     "the token maps to another principal than the one that the client id names");
     }
-    st = st == KL_OK ? kl_claimed_groups(l->view, l->arena, trusted->name, trusted->groups_claim,
-                                         jwt, session->groups, why, why_len)
-                     : st;
+    st = st == KL_OK
+             ? kl_claimed_groups(l->view, l->arena, trusted, jwt, session->groups, why, why_len)
+             : st;
     if (st == KL_OK && l->emergency && p->kind == KL_PRINCIPAL_SERVICE) {
         st = kl_credential_name_federated(p, trusted, jwt, session->credential);
     }
@@ -559,8 +573,9 @@ enum kl_status kl_login_token(const struct kl_login *l, const struct kl_session 
     const uint64_t ends_ms = s->signed_on && s->ends_ms < usual_ms ? s->ends_ms : usual_ms;
     const char *app = p->app_id[0] == '\0' ? "kluis" : p->app_id;
     char id[KL_UUID_LEN + 1];
-    char serial[24];
-    struct kl_jwt_claim claims[ACCESS_CLAIMS + 3] = {
+    char serial[24], generation_text[24];
+    uint64_t generation = 0;
+    struct kl_jwt_claim claims[ACCESS_CLAIMS + 4] = {
         {"iss", l->ids.issuer, 0}, {"aud", audience, 0},
         {"tid", l->ids.tenant, 0}, {"oid", p->id, 0},
         {"sub", p->id, 0},         {"appid", app, 0},
@@ -571,6 +586,13 @@ enum kl_status kl_login_token(const struct kl_login *l, const struct kl_session 
     size_t n = ACCESS_CLAIMS;
     enum kl_status st = kl_login_new_id(l, id);
 
+    if (st == KL_OK) {
+        st = kl_issuer_generation(l->view, l->arena, p, s->origin_id, &generation);
+    }
+    if (generation != 0) {
+        (void)snprintf(generation_text, sizeof generation_text, "%" PRIu64, generation);
+        claims[n++] = (struct kl_jwt_claim){KL_CLAIM_GENERATION, generation_text, 0};
+    }
     if (p->n_revocations != 0) {
         (void)snprintf(serial, sizeof serial, "%" PRIu64, kl_revocation_serial(p));
         claims[n++] = (struct kl_jwt_claim){KL_CLAIM_SERIAL, serial, 0};

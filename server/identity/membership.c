@@ -3,6 +3,7 @@
 
 #include "common/names.h"
 #include "server/auth/jwt.h"
+#include "server/identity/trust.h"
 
 #include <stdio.h>
 
@@ -100,9 +101,11 @@ enum kl_status kl_memberships(const struct kl_view *view, const char *id, const 
 /* ---- external groups ---- */
 
 enum kl_status kl_claimed_groups(const struct kl_view *view, struct kl_arena *arena,
-                                 const char *issuer, const char *claim, const struct kl_jwt *jwt,
+                                 const Kluis__Item__TrustedIssuer *issuer, const struct kl_jwt *jwt,
                                  char out[KL_CLAIMED_SIZE], char *why, size_t why_len)
 {
+    const char *claim =
+        kl_trust_vouches(issuer, jwt, issuer->groups_claim) ? issuer->groups_claim : "";
     char item[KL_OBJECT_NAME_MAX + 1];
     char id[KL_UUID_LEN + 1];
     size_t n = 0;
@@ -111,7 +114,7 @@ enum kl_status kl_claimed_groups(const struct kl_view *view, struct kl_arena *ar
     /* The size limit of a token bounds the number of values. */
     for (size_t i = 0; claim[0] != '\0' && kl_jwt_item(jwt, claim, i) != NULL; i++) {
         const size_t len = strlen(out);
-        enum kl_status st = kl_group_value_item(issuer, kl_jwt_item(jwt, claim, i), item);
+        enum kl_status st = kl_group_value_item(issuer->name, kl_jwt_item(jwt, claim, i), item);
 
         st = st == KL_OK ? indexed_id(view, arena, item, id) : st;
         if (st != KL_OK) {

@@ -44,12 +44,12 @@ typedef bool (*kl_membership_fn)(void *arg, const char *other_id);
 KL_MUST_USE enum kl_status kl_memberships(const struct kl_view *view, const char *id,
                                           const char *after, kl_membership_fn fn, void *arg);
 
-/* Writes the claimed groups for a verified token of the trusted issuer with the name `issuer`.
- * `claim` names its groups claim and may be "". Values that have no group are ignored. Returns
- * KL_UNAUTHENTICATED, with a message in `why`, if more than KL_CLAIMED_MAX groups match. */
+/* Writes the claimed groups for a verified token of the trusted issuer. Values that have no group
+ * are ignored, and so are unverified addresses. Returns KL_UNAUTHENTICATED, with a message in `why`,
+ * if more than KL_CLAIMED_MAX groups match. */
 struct kl_jwt;
 KL_MUST_USE enum kl_status kl_claimed_groups(const struct kl_view *view, struct kl_arena *arena,
-                                             const char *issuer, const char *claim,
+                                             const Kluis__Item__TrustedIssuer *issuer,
                                              const struct kl_jwt *jwt, char out[KL_CLAIMED_SIZE],
                                              char *why, size_t why_len);
 

@@ -7,6 +7,7 @@
 #include "server/auth/jwt.h"
 #include "server/identity/accounts.h"
 #include "server/identity/cluster_key.h"
+#include "server/identity/trust.h"
 
 #include <stdio.h>
 
@@ -234,6 +235,12 @@ struct person {
     size_t why_len;
 };
 
+/* Returns a claim that may name the user, or NULL. */
+static const char *naming_claim(const struct person *p, const char *claim)
+{
+    return kl_trust_vouches(p->provider, p->jwt, claim) ? kl_jwt_text(p->jwt, claim) : NULL;
+}
+
 /* Writes CLAIM@PROVIDER, or CLAIM-SUFFIX@PROVIDER if `suffix` is not empty. People can often choose
  * their own name at a provider; the provider's name keeps them from posing as a local user or
  * group. */
@@ -242,10 +249,10 @@ static void format_name(const struct person *p, const char *suffix, char out[USE
     static const char allowed[] = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
                                   "._@-";
     const size_t room = USER_NAME_MAX - strlen(p->provider->name) - SUFFIX_LEN - 2;
-    const char *claim = kl_jwt_text(p->jwt, p->provider->user_claim);
+    const char *claim = naming_claim(p, p->provider->user_claim);
     size_t n = 0;
 
-    claim = claim == NULL || claim[0] == '\0' ? kl_jwt_text(p->jwt, "email") : claim;
+    claim = claim == NULL || claim[0] == '\0' ? naming_claim(p, "email") : claim;
     claim = claim == NULL || claim[0] == '\0' ? p->subject : claim;
     for (; *claim != '\0' && n < room; claim++) {
         /* A leading dash would make the name look like an option on a command line. */
@@ -389,10 +396,9 @@ enum kl_status kl_sign_on_end(const struct kl_login *l, const struct kl_sign_on 
         st = find_user(&p, out);
     }
     st = st == KL_OK ? derive_id(s->provider, p.subject, out->session.credential_id) : st;
-    st = st == KL_OK
-             ? kl_claimed_groups(l->view, l->arena, s->provider->name, s->provider->groups_claim,
-                                 jwt, out->session.groups, why, why_len)
-             : st;
+    st = st == KL_OK ? kl_claimed_groups(l->view, l->arena, s->provider, jwt, out->session.groups,
+                                         why, why_len)
+                     : st;
     kl_jwt_free(jwt);
     return st == KL_OK ? note_use(l, s->state, changes, why, why_len) : st;
 }

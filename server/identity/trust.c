@@ -1,6 +1,7 @@
 /* Reads the trusted issuers and their client secrets; see trust.h. */
 #include "server/identity/trust.h"
 
+#include "server/auth/jwt.h"
 #include "server/identity/cluster_key.h"
 
 #include <stdio.h>
@@ -31,6 +32,21 @@ enum kl_status kl_trust_find(const struct kl_view *view, struct kl_arena *arena,
     st = st == KL_OK && s.name[0] != '\0' ? kl_metadata_get(view, arena, KL_ITEM_TRUST, s.name, out)
                                           : st;
     return st == KL_OK && out->record == NULL ? KL_NOT_FOUND : st;
+}
+
+const char *kl_verification_of(const char *claim)
+{
+    return strcmp(claim, "email") == 0          ? "email_verified"
+           : strcmp(claim, "phone_number") == 0 ? "phone_number_verified"
+                                                : NULL;
+}
+
+bool kl_trust_vouches(const Kluis__Item__TrustedIssuer *issuer, const struct kl_jwt *jwt,
+                      const char *claim)
+{
+    const char *verified = kl_verification_of(claim);
+
+    return verified == NULL || kl_jwt_flag(jwt, verified, issuer->controls_addresses);
 }
 
 enum kl_status kl_trust_secret(const struct kl_view *view, struct kl_arena *arena,

@@ -14,6 +14,14 @@
 KL_MUST_USE enum kl_status kl_trust_find(const struct kl_view *view, struct kl_arena *arena,
                                          const char *iss, struct kl_metadata_entry *out);
 
+/* Returns the claim in which an issuer says that it has verified `claim`, or NULL if there is none
+ * (OpenID Connect Core 1.0, 5.1). */
+const char *kl_verification_of(const char *claim);
+/* Returns false if the claim is an address or a number that the account may have chosen itself. */
+struct kl_jwt;
+bool kl_trust_vouches(const Kluis__Item__TrustedIssuer *issuer, const struct kl_jwt *jwt,
+                      const char *claim);
+
 /* Appends the issuer's client secret, without a NUL, to *out, which the caller must wipe. It
  * appends nothing for a public client. */
 KL_MUST_USE enum kl_status kl_trust_secret(const struct kl_view *view, struct kl_arena *arena,

@@ -334,6 +334,21 @@ int kl_cli_principal_list(struct kl_cli *cli)
     return kl_cli_print_pages(cli, &pages, KL_CLI_COLUMNS(rows));
 }
 
+/* Replaces the saved login, which the change of the password has ended. */
+static void log_in_again(struct kl_cli *cli, const char *name, const char *password)
+{
+    const struct kluis_credentials credentials = {.client_id = name, .password = password};
+    struct kluis_login *login = NULL;
+
+    if (kluis_login(cli->client, &credentials, 0, &login) != KLUIS_OK ||
+        kl_cli_session_write(cli, login) != KL_CLI_OK) {
+        cli->shortfall = kl_cli_complain(
+            cli, KL_CLI_PARTIAL,
+            "the password was changed, which ended your login; run kluis login with the new one");
+    }
+    kluis_login_free(login);
+}
+
 static int change_own_password(struct kl_cli *cli, const char *password)
 {
     Kluis__V1__PrincipalChangePasswordRequest message =
@@ -361,6 +376,9 @@ static int change_own_password(struct kl_cli *cli, const char *password)
     message.password = kl_cli_pb(password);
     st = kl_cli_rpc(cli, KL_RPC(Principals, ChangePassword), &message, NULL, 0, &response);
     r = response;
+    if (st == KLUIS_OK && cli->settings.session != NULL) {
+        log_in_again(cli, r->principal->name, password);
+    }
     return show(cli, st, response, r == NULL ? NULL : r->principal);
 }
 
@@ -411,6 +429,8 @@ int kl_cli_principal_delete(struct kl_cli *cli)
 
 /* ---------------------------------------------------------------- credentials */
 
+enum { OUTDATED = -1, ATTEMPTS_MAX = 10 };
+
 /* Normalises a claim name: "sub" is the default claim, and is stored as "". */
 static const char *claim_of(const char *claim)
 {
@@ -433,9 +453,11 @@ static Kluis__V1__Federated named_federated(const struct kl_cli *cli)
     return f;
 }
 
-/* Adds or removes a federated credential, which lets a trusted issuer's token log in as the
- * principal. The request replaces the principal's whole list. */
-static int change_federated(struct kl_cli *cli, bool add)
+/* Adds a federated credential, which lets a trusted issuer's token log in as the principal, or
+ * removes one and keeps its tokens. The request replaces the principal's whole list, so it is
+ * conditional: an outdated list would bring back a removed credential. With `may_repeat`, returns
+ * OUTDATED after such a failure, and prints nothing. */
+static int try_federated(struct kl_cli *cli, bool add, bool may_repeat)
 {
     enum { FEDERATED_MAX = 64 }; /* more federated credentials than a principal can have */
     Kluis__V1__PrincipalUpdateRequest message = KLUIS__V1__PRINCIPAL_UPDATE_REQUEST__INIT;
@@ -468,10 +490,25 @@ static int change_federated(struct kl_cli *cli, bool add)
     message.id = there->principal->id;
     message.set_federated = true;
     message.federated = list;
+    message.keep_tokens = !add;
+    message.if_updated_ms = there->principal->updated_ms;
     st = kl_cli_rpc(cli, KL_RPC(Principals, Update), &message, NULL, 0, &response);
     kl_pb_wipe_free((ProtobufCMessage *)there, &kl_pb_allocator);
+    if (st == KLUIS_CONDITION_FAILED && may_repeat) {
+        return OUTDATED;
+    }
     r = response;
     return show(cli, st, response, r == NULL ? NULL : r->principal);
+}
+
+static int change_federated(struct kl_cli *cli, bool add)
+{
+    int code = OUTDATED;
+
+    for (unsigned attempt = 1; code == OUTDATED; attempt++) {
+        code = try_federated(cli, add, attempt < ATTEMPTS_MAX);
+    }
+    return code;
 }
 
 /* Reads the --certificate file. From a PEM file only the first certificate is taken, so that a
@@ -567,7 +604,7 @@ static int revoke_credential(struct kl_cli *cli, bool federated)
                               &response);
     if (st == KLUIS_UNIMPLEMENTED) {
         return kl_cli_complain(cli, kl_cli_failed(cli, st),
-                               "the credential was not removed; remove it without --revoke-tokens, "
+                               "the credential was not removed; remove it with --keep-tokens, "
                                "and disable the principal for 65 minutes");
     }
     r = response;
@@ -592,7 +629,11 @@ int kl_cli_credential_remove(struct kl_cli *cli)
                                "no credential is named; give --key-id (see kluis principal show), "
                                "or --issuer and --subject");
     }
-    if (cli->args.given[KL_OPT_REVOKE_TOKENS]) {
+    if (cli->args.given[KL_OPT_KEEP_TOKENS] && cli->args.given[KL_OPT_REVOKE_TOKENS]) {
+        return kl_cli_complain(cli, KL_CLI_USAGE,
+                               "give either --keep-tokens or --revoke-tokens, not both");
+    }
+    if (!cli->args.given[KL_OPT_KEEP_TOKENS]) {
         return revoke_credential(cli, federated);
     }
     if (federated) {
@@ -600,6 +641,7 @@ int kl_cli_credential_remove(struct kl_cli *cli)
     }
     message.id = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL]);
     message.credential_id = kl_cli_pb(cli->args.text[KL_OPT_KEY_ID]);
+    message.keep_tokens = true;
     st = kl_cli_principal_rpc(cli, KL_RPC(Principals, RemoveCredential), &message, &message.id,
                               &response);
     r = response;

@@ -34,6 +34,9 @@ static json_t *issuer_json(const Kluis__V1__TrustedIssuer *i)
     kl_cli_put(out, "ca", kl_cli_text(i->ca));
     kl_cli_put(out, "allowedHosts", hosts);
     kl_cli_put(out, "groupsClaim", kl_cli_text(i->groups_claim));
+    if (i->controls_addresses) {
+        kl_cli_put(out, "controlsAddresses", json_true());
+    }
     kl_cli_put(out, "clientId", kl_cli_text(i->client_id));
     kl_cli_put(out, "hasClientSecret", json_boolean(i->has_client_secret));
     kl_cli_put(out, "scopes", kl_cli_text(i->scopes));
@@ -139,6 +142,7 @@ static int read_issuer(struct kl_cli *cli, Kluis__V1__TrustedIssuer *issuer)
     issuer->audience = kl_cli_pb(cli->args.text[KL_OPT_AUDIENCE]);
     issuer->jwks_url = kl_cli_pb(cli->args.text[KL_OPT_JWKS_URL]);
     issuer->groups_claim = kl_cli_pb(cli->args.text[KL_OPT_GROUPS_CLAIM]);
+    issuer->controls_addresses = cli->args.given[KL_OPT_CONTROLS_ADDRESSES];
     issuer->client_id = kl_cli_pb(cli->args.text[KL_OPT_SSO_CLIENT_ID]);
     issuer->user_claim = kl_cli_pb(cli->args.text[KL_OPT_USER_CLAIM]);
     issuer->scopes = joined_scopes(cli);
@@ -159,6 +163,7 @@ static int read_issuer(struct kl_cli *cli, Kluis__V1__TrustedIssuer *issuer)
 static bool was_dropped(const Kluis__V1__TrustedIssuer *sent, const Kluis__V1__TrustedIssuer *got)
 {
     return strcmp(sent->groups_claim, got->groups_claim) != 0 ||
+           sent->controls_addresses != got->controls_addresses ||
            strcmp(sent->client_id, got->client_id) != 0 ||
            strcmp(sent->jwks_url, got->jwks_url) != 0;
 }
@@ -192,6 +197,7 @@ int kl_cli_trust_set(struct kl_cli *cli)
         return code;
     }
     message.issuer = &issuer;
+    message.replace_keys = cli->args.given[KL_OPT_REPLACE_KEYS];
     st = kl_cli_rpc(cli, KL_RPC(Trust, Set), &message, NULL, 0, &response);
     if (st == KLUIS_INVALID_ARGUMENT && older_release_refused(&issuer)) {
         return kl_cli_complain(cli, kl_cli_exit_of(st),
@@ -206,17 +212,8 @@ int kl_cli_trust_set(struct kl_cli *cli)
     if (was_dropped(&issuer, stored)) {
         cli->shortfall =
             kl_cli_complain(cli, KL_CLI_PARTIAL,
-                            "the cluster runs an older release and stored only the issuer, the "
-                            "audience and the keys; upgrade it and repeat this command");
-    }
-    if (((Kluis__V1__TrustSetResponse *)response)->replaced_keys) {
-        kl_cli_warn(
-            cli,
-            "kluis: warning: all keys of the issuer %s were replaced, so its principals and "
-            "groups now accept only tokens that the new keys sign. If these keys belong to "
-            "another Kubernetes cluster, set the old keys again, and give that cluster its "
-            "own --service-account-issuer and its own --name\n",
-            stored->name);
+                            "the cluster runs an older release and did not store every "
+                            "setting; upgrade it and repeat this command");
     }
     out = issuer_json(stored);
     kl_pb_wipe_free(response, &kl_pb_allocator);

@@ -38,10 +38,7 @@ void kl_cli_warn(const struct kl_cli *cli, const char *format, ...)
 
 void kl_cli_warn_of_settings(const struct kl_cli *cli, const struct kluis_settings *found)
 {
-    if (found->login_expired || found->login_elsewhere) {
-        /* Even --only-show-errors must not hide that the command runs as another identity. */
-        (void)fprintf(cli->world->err, "kluis: warning: %s\n", found->warning);
-    } else if (found->warning != NULL) {
+    if (found->warning != NULL) {
         kl_cli_warn(cli, "kluis: warning: %s\n", found->warning);
     }
 }

@@ -9,7 +9,7 @@
 /* The length of a principal's lists of removals and revocations. All its credentials fit at once. */
 enum { HISTORY_MAX = KL_CREDENTIALS_MAX + KL_FEDERATED_MAX };
 
-/* ---- the list of removed credentials ---- */
+/* ---- the lists of removed credentials and of revocations ---- */
 
 struct ids {
     char all[HISTORY_MAX][KL_UUID_LEN + 1];
@@ -41,8 +41,42 @@ static bool has_id(const struct ids *ids, const char *id)
     return false;
 }
 
+/* Appends a revocation of the tokens of one credential, or of all tokens if `id` is "". */
+static enum kl_status add_revocation(struct kl_call *call, Kluis__Item__Principal *p,
+                                     const char *id)
+{
+    const uint64_t last = kl_revocation_serial(p);
+    const size_t kept = p->n_revocations < HISTORY_MAX ? p->n_revocations : HISTORY_MAX - 1;
+    Kluis__Item__TokenRevocation **list =
+        kl_arena_messages(call->arena, &kluis__item__token_revocation__descriptor, kept + 1);
+
+    if (list == NULL) {
+        return KL_NO_MEMORY;
+    }
+    for (size_t i = 0; i < kept; i++) {
+        *list[i] = *p->revocations[p->n_revocations - kept + i];
+    }
+    if (kept < p->n_revocations) {
+        /* The oldest entry now ends every earlier token, and so covers the one that was dropped. */
+        list[0]->credential_id = kl_pb_text("");
+    }
+    list[kept]->credential_id = kl_arena_text(call->arena, id);
+    list[kept]->serial = kl_serial_after(last, call->time_ms);
+    p->revocations = list;
+    p->n_revocations = kept + 1;
+    return kl_call_needs_level(call, KL_LEVEL_18);
+}
+
+/* Ends the tokens of a removed credential. For anything but a federated credential, a user loses all
+ * tokens, because a thief may have changed the password and kept a token of an earlier one. */
+static enum kl_status end_tokens(struct kl_call *call, Kluis__Item__Principal *p, const char *id,
+                                 bool federated)
+{
+    return add_revocation(call, p, p->kind == KL_PRINCIPAL_USER && !federated ? "" : id);
+}
+
 enum kl_status kl_note_removed_credentials(struct kl_call *call, const Kluis__Item__Principal *old,
-                                           Kluis__Item__Principal *now)
+                                           bool keep_tokens, Kluis__Item__Principal *now)
 {
     char **list =
         kl_arena_array(call->arena, old->n_removed_credentials + HISTORY_MAX, sizeof *list);
@@ -53,20 +87,24 @@ enum kl_status kl_note_removed_credentials(struct kl_call *call, const Kluis__It
 
     st = st == KL_OK ? list_ids(old, &before) : st;
     st = st == KL_OK ? list_ids(now, &after) : st;
-    if (st != KL_OK || level < KL_LEVEL_18) {
+    if (st != KL_OK) {
         return st;
     }
     for (; n < old->n_removed_credentials; n++) {
         list[n] = old->removed_credentials[n];
     }
-    for (size_t i = 0; i < before.n; i++) {
+    for (size_t i = 0; st == KL_OK && i < before.n; i++) {
         if (!has_id(&after, before.all[i])) {
             list[n++] = kl_arena_text(call->arena, before.all[i]);
+            st =
+                keep_tokens ? KL_OK : end_tokens(call, now, before.all[i], i >= old->n_credentials);
         }
     }
-    now->n_removed_credentials = n < HISTORY_MAX ? n : HISTORY_MAX;
-    now->removed_credentials = list + n - now->n_removed_credentials;
-    return KL_OK;
+    if (level >= KL_LEVEL_18) {
+        now->n_removed_credentials = n < HISTORY_MAX ? n : HISTORY_MAX;
+        now->removed_credentials = list + n - now->n_removed_credentials;
+    }
+    return st;
 }
 
 /* ---- removing and revoking ---- */
@@ -98,52 +136,34 @@ static enum kl_status take_out(struct kl_call *call, struct kl_changes *changes,
             st = kl_drop_federated_name(call, changes, old->federated[i]);
         }
     }
-    return st == KL_OK ? kl_note_removed_credentials(call, old, now) : st;
+    return st;
 }
 
-/* Appends a revocation for a removed credential. Any other id is refused, because a mistyped one
- * must not report success. */
-static enum kl_status revoke_tokens(struct kl_call *call, Kluis__Item__Principal *p, const char *id)
+/* Ends the tokens of a credential that was removed earlier. Any other id is refused, because a
+ * mistyped one must not report success. */
+static enum kl_status revoke_again(struct kl_call *call, Kluis__Item__Principal *p, const char *id)
 {
     const Kluis__V1__PrincipalRevokeCredentialRequest *req = (const void *)call->request;
-    const uint64_t last = kl_revocation_serial(p);
-    const size_t kept = p->n_revocations < HISTORY_MAX ? p->n_revocations : HISTORY_MAX - 1;
-    Kluis__Item__TokenRevocation **list =
-        kl_arena_messages(call->arena, &kluis__item__token_revocation__descriptor, kept + 1);
-    size_t at = 0;
 
-    if (list == NULL) {
-        return KL_NO_MEMORY;
+    for (size_t i = 0; i < p->n_removed_credentials; i++) {
+        if (strcasecmp(p->removed_credentials[i], id) == 0) {
+            return end_tokens(call, p, p->removed_credentials[i], req->federated != NULL);
+        }
     }
-    while (at < p->n_removed_credentials && strcasecmp(p->removed_credentials[at], id) != 0) {
-        at++;
-    }
-    if (at == p->n_removed_credentials) {
-        return kl_call_field(
-            call, KL_NOT_FOUND, "credential_id",
-            "the principal has no such credential, and no record of its removal; "
-            "check the id, or disable the principal for 65 minutes to end all its tokens");
-    }
-    for (size_t i = 0; i < kept; i++) {
-        *list[i] = *p->revocations[p->n_revocations - kept + i];
-    }
-    if (kept < p->n_revocations) {
-        /* The oldest entry now ends every earlier token, and so covers the one that was dropped. */
-        list[0]->credential_id = kl_pb_text("");
-    }
-    /* A thief can change a user's password, which leaves the stolen token under an earlier id. */
-    list[kept]->credential_id = p->kind == KL_PRINCIPAL_USER && req->federated == NULL
-                                    ? kl_pb_text("")
-                                    : p->removed_credentials[at];
-    /* The time keeps serials rising even if the cluster is restored from an older backup. */
-    list[kept]->serial = call->time_ms > last ? call->time_ms : last + 1;
-    p->revocations = list;
-    p->n_revocations = kept + 1;
-    return KL_OK;
+    return kl_call_field(call, KL_NOT_FOUND, "credential_id",
+                         "the principal has no such credential, and no record of its removal; "
+                         "check the id, or disable the principal for 65 minutes to end all its "
+                         "tokens");
 }
 
+enum removal {
+    KEEP_TOKENS,
+    END_TOKENS,
+    END_TOKENS_AGAIN, /* The credential may have been removed before. */
+};
+
 static enum kl_status plan_removal(struct kl_call *call, const char *who, const char *id,
-                                   bool revoke, struct kl_plan *plan)
+                                   enum removal how, struct kl_plan *plan)
 {
     const Kluis__Item__Principal *old;
     Kluis__Item__Principal now;
@@ -153,15 +173,20 @@ static enum kl_status plan_removal(struct kl_call *call, const char *who, const 
 
     st = st == KL_OK ? kl_call_changes(call, &changes) : st;
     st = st == KL_OK ? take_out(call, changes, e.value, id, &now) : st;
-    st = st == KL_OK && revoke ? revoke_tokens(call, &now, id) : st;
     if (st != KL_OK) {
         return st;
     }
     old = e.value;
-    if (!revoke && now.n_credentials == old->n_credentials && now.n_federated == old->n_federated &&
-        !kl_call_is_retry(call)) {
-        return kl_call_field(call, KL_NOT_FOUND, "credential_id",
-                             "the principal has no credential with this id");
+    if (now.n_credentials != old->n_credentials || now.n_federated != old->n_federated) {
+        st = kl_note_removed_credentials(call, old, how == KEEP_TOKENS, &now);
+    } else if (how == END_TOKENS_AGAIN) {
+        st = revoke_again(call, &now, id);
+    } else if (!kl_call_is_retry(call)) {
+        st = kl_call_field(call, KL_NOT_FOUND, "credential_id",
+                           "the principal has no credential with this id");
+    }
+    if (st != KL_OK) {
+        return st;
     }
     kl_changes_put(changes, KL_ITEM_PRINCIPAL, now.id, e.record, &now.base);
     st = kl_respond_principal(call, &now, e.record->created_ms);
@@ -172,7 +197,8 @@ enum kl_status kl_plan_principal_remove_credential(struct kl_call *call, struct 
 {
     const Kluis__V1__PrincipalRemoveCredentialRequest *req = (const void *)call->request;
 
-    return plan_removal(call, req->id, req->credential_id, false, plan);
+    return plan_removal(call, req->id, req->credential_id,
+                        req->keep_tokens ? KEEP_TOKENS : END_TOKENS, plan);
 }
 
 enum kl_status kl_plan_principal_revoke_credential(struct kl_call *call, struct kl_plan *plan)
@@ -195,7 +221,7 @@ enum kl_status kl_plan_principal_revoke_credential(struct kl_call *call, struct 
                  : kl_call_field(call, KL_NOT_FOUND, "federated.issuer",
                                  "no trusted issuer has this name");
     }
-    return st == KL_OK
-               ? plan_removal(call, req->id, f == NULL ? req->credential_id : id, true, plan)
-               : st;
+    return st == KL_OK ? plan_removal(call, req->id, f == NULL ? req->credential_id : id,
+                                      END_TOKENS_AGAIN, plan)
+                       : st;
 }

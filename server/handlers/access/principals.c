@@ -527,6 +527,10 @@ static enum kl_status fill_update(struct kl_call *call, struct kl_changes *chang
     char id[KL_UUID_LEN + 1];
     enum kl_status st = KL_OK;
 
+    if (req->keep_tokens && req->password[0] != '\0') {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "keep_tokens",
+                             "a new password always ends the user's tokens; set it separately");
+    }
     now.disabled = req->set_disabled ? req->disabled : now.disabled;
     /* A request that changes nothing else was meant to set a password, so an empty one fails. */
     if (req->password[0] != '\0' || (!req->set_disabled && !req->set_federated)) {
@@ -547,7 +551,7 @@ static enum kl_status fill_update(struct kl_call *call, struct kl_changes *chang
         now.federated = f.list;
         now.n_federated = f.n;
     }
-    st = st == KL_OK ? kl_note_removed_credentials(call, old, &now) : st;
+    st = st == KL_OK ? kl_note_removed_credentials(call, old, req->keep_tokens, &now) : st;
     kl_changes_put(changes, KL_ITEM_PRINCIPAL, now.id, e->record, &now.base);
     st = st == KL_OK ? kl_respond_principal(call, &now, e->record->created_ms) : st;
     kl_buf_wipe(&verifier);
@@ -561,6 +565,11 @@ enum kl_status kl_plan_principal_update(struct kl_call *call, struct kl_plan *pl
     struct kl_metadata_entry e;
     enum kl_status st = kl_principal_of(call, "id", req->id, &e);
 
+    if (st == KL_OK && req->if_updated_ms != 0 && req->if_updated_ms != e.record->updated_ms &&
+        !kl_call_is_retry(call)) {
+        return kl_call_field(call, KL_CONDITION_FAILED, "if_updated_ms",
+                             "another call has changed the principal since it was read; try again");
+    }
     st = st == KL_OK ? kl_call_changes(call, &changes) : st;
     st = st == KL_OK ? fill_update(call, changes, req, &e) : st;
     return st == KL_OK ? kl_plan_metadata_changes(call, changes, plan) : st;

@@ -26,10 +26,11 @@ KL_MUST_USE enum kl_status kl_credential_message(struct kl_arena *arena,
 KL_MUST_USE enum kl_status kl_principal_of(struct kl_call *call, const char *field, const char *who,
                                            struct kl_metadata_entry *out);
 
-/* Records in `now` which credentials of `old` it lacks, so that their tokens can still be revoked.
- * Below feature level 18 it changes nothing. */
+/* Records in `now` which credentials of `old` it lacks, and ends their tokens unless `keep_tokens`
+ * is set. Ending tokens fails below feature level 18. */
 KL_MUST_USE enum kl_status kl_note_removed_credentials(struct kl_call *call,
                                                        const Kluis__Item__Principal *old,
+                                                       bool keep_tokens,
                                                        Kluis__Item__Principal *now);
 /* Adds the deletion of the item that maps a federated credential to its principal. */
 KL_MUST_USE enum kl_status kl_drop_federated_name(struct kl_call *call, struct kl_changes *changes,

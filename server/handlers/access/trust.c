@@ -8,6 +8,7 @@
 #include "server/auth/jwt.h"
 #include "server/handlers/access/principals.h"
 #include "server/identity/cluster_key.h"
+#include "server/identity/credential.h"
 
 #include <stdio.h>
 
@@ -32,6 +33,7 @@ static Kluis__V1__TrustedIssuer *issuer_message(struct kl_arena *arena,
     to->jwks_url = kl_arena_text(arena, from->jwks_url);
     to->ca = kl_arena_text(arena, from->ca);
     to->groups_claim = kl_arena_text(arena, from->groups_claim);
+    to->controls_addresses = from->controls_addresses;
     to->client_id = kl_arena_text(arena, from->client_id);
     to->scopes = kl_arena_text(arena, from->scopes);
     to->user_claim = kl_arena_text(arena, from->user_claim);
@@ -222,6 +224,9 @@ static enum kl_status check_issuer(struct kl_call *call, const Kluis__V1__Truste
     }
     st = check_sign_on(call, i);
     st = st != KL_OK ? st : is_fetched(i) ? check_urls(call, i) : check_fixed_keys(call, i);
+    if (st == KL_OK && i->controls_addresses) {
+        return kl_call_needs_level(call, KL_LEVEL_20);
+    }
     return st == KL_OK && (is_fetched(i) || i->groups_claim[0] != '\0')
                ? kl_call_needs_level(call, KL_LEVEL_13)
                : st;
@@ -343,6 +348,7 @@ struct issuer_update {
     struct kl_issuer_lookup lookup; /* It holds the new issuer. */
     struct kl_metadata_entry old;
     bool in_use; /* Principals or groups refer to the old issuer. */
+    uint32_t level;
     struct kl_changes *changes;
 };
 
@@ -372,6 +378,7 @@ static enum kl_status build_issuer(struct kl_arena *arena, const Kluis__V1__Trus
     to.jwks_url = from->jwks_url;
     to.ca = from->ca;
     to.groups_claim = from->groups_claim;
+    to.controls_addresses = from->controls_addresses;
     to.client_id = from->client_id;
     if (from->client_id[0] != '\0') {
         to.scopes = kl_pb_text(from->scopes[0] == '\0' ? "openid profile email" : from->scopes);
@@ -429,21 +436,58 @@ static enum kl_status respond_with(struct kl_call *call, const Kluis__Item__Trus
     return kl_respond(call, "issuer", shown);
 }
 
+/* Returns true if keys from another source replace all keys. An issuer that has rotated every key at
+ * its own URL is still the same issuer. */
+static bool replaces_keys(const Kluis__Item__TrustedIssuer *old,
+                          const Kluis__Item__TrustedIssuer *now)
+{
+    const bool same_source = now->jwks_uri[0] != '\0' &&
+                             strcmp(old->jwks_uri, now->jwks_uri) == 0 &&
+                             strcmp(old->ca, now->ca) == 0;
+
+    return !same_source && kl_jwks_are_disjoint(kl_bytes_str(old->jwks), kl_bytes_str(now->jwks));
+}
+
+static bool drops(const char *old, const char *now)
+{
+    return old[0] != '\0' && strcmp(old, now) != 0;
+}
+
+/* Returns true if the new settings refuse a kind of login that the old ones accepted. */
+static bool withdraws_logins(const Kluis__Item__TrustedIssuer *old,
+                             const Kluis__Item__TrustedIssuer *now)
+{
+    return drops(old->issuer, now->issuer) || drops(old->audience, now->audience) ||
+           drops(old->client_id, now->client_id) ||
+           (old->controls_addresses && !now->controls_addresses) || replaces_keys(old, now);
+}
+
 static enum kl_status store_issuer(struct kl_call *call, struct kl_plan *plan)
 {
     struct issuer_update *s = call->state;
     const Kluis__Item__TrustedIssuer *old = s->old.value;
     Kluis__Item__TrustedIssuer issuer = *s->lookup.issuer;
     const char *secret = requested(call)->client_secret;
-    enum kl_status st =
-        secret[0] == '\0' ? KL_OK : put_secret(call, s->changes, secret, &issuer.secret_key);
+    const bool replaced = s->in_use && replaces_keys(old, &issuer);
+    enum kl_status st;
 
+    if (replaced && !((const Kluis__V1__TrustSetRequest *)call->request)->replace_keys) {
+        return kl_call_field(call, KL_NOT_ALLOWED, "replace_keys",
+                             "all keys would be replaced, so the new keys would get this issuer's "
+                             "principals; give another Kubernetes cluster its own --name, or add "
+                             "--replace-keys");
+    }
+    if (old != NULL && s->level >= KL_LEVEL_20) {
+        issuer.generation = withdraws_logins(old, &issuer)
+                                ? kl_serial_after(old->generation, call->time_ms)
+                                : old->generation;
+    }
+    st = secret[0] == '\0' ? KL_OK : put_secret(call, s->changes, secret, &issuer.secret_key);
     st = st == KL_OK ? respond_with(call, &issuer) : st;
     if (st != KL_OK) {
         return st;
     }
-    ((Kluis__V1__TrustSetResponse *)call->response)->replaced_keys =
-        s->in_use && kl_jwks_are_disjoint(kl_bytes_str(old->jwks), kl_bytes_str(issuer.jwks));
+    ((Kluis__V1__TrustSetResponse *)call->response)->replaced_keys = replaced;
     kl_changes_put(s->changes, KL_ITEM_TRUST, issuer.name, s->old.record, &issuer.base);
     return kl_plan_metadata_changes(call, s->changes, plan);
 }
@@ -489,6 +533,9 @@ static enum kl_status begin_update(struct kl_call *call, struct issuer_update *s
     } else if (st == KL_OK && !kl_call_is_retry(call)) {
         st = check_move(call, s->old.value, i->issuer);
         st = st == KL_OK ? find_any_use(call, i->name, &s->in_use) : st;
+    }
+    if (st == KL_OK) {
+        st = kl_call_level(call, &s->level);
     }
     st = st == KL_OK ? kl_call_changes(call, &s->changes) : st;
     st = st == KL_OK ? delete_secret(call, &s->old, s->changes) : st;

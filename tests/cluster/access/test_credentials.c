@@ -35,12 +35,12 @@ TEST(credentials, change_and_revoke)
     CHECK_EQ(kluis_password_change(client, OLD, "", CALL_MS), KLUIS_INVALID_ARGUMENT);
     CHECK_EQ(kluis_password_change(client, NULL, NEW, CALL_MS), KLUIS_INVALID_ARGUMENT);
     CHECK_EQ(kluis_password_change(client, OLD, NEW, CALL_MS), KLUIS_OK);
-    CHECK_EQ(kluis_credential_revoke(client, "ann", id, CALL_MS), KLUIS_FORBIDDEN);
-    CHECK_EQ(kluis_credential_revoke(admin, "ann", "", CALL_MS), KLUIS_INVALID_ARGUMENT);
-    CHECK_EQ(kluis_credential_revoke(admin, "ann", id, CALL_MS), KLUIS_OK);
     CHECK_EQ(kluis_whoami(client, CALL_MS, &me), KLUIS_UNAUTHENTICATED);
     ann.password = NEW;
     CHECK_EQ(kluis_login(client, &ann, CALL_MS, NULL), KLUIS_OK);
+    CHECK_EQ(kluis_credential_revoke(client, "ann", id, CALL_MS), KLUIS_FORBIDDEN);
+    CHECK_EQ(kluis_credential_revoke(admin, "ann", "", CALL_MS), KLUIS_INVALID_ARGUMENT);
+    CHECK_EQ(kluis_credential_revoke(admin, "ann", id, CALL_MS), KLUIS_OK);
     CHECK_EQ(kluis_whoami(client, CALL_MS, &me), KLUIS_OK);
     kluis_whoami_free(me);
     kluis_close(client);

@@ -374,9 +374,9 @@ def accepts_real_tokens(cluster, server, keys):
 
 
 def explains_clusters_with_one_issuer(cluster, keys):
-    def trust(name, *published):
+    def trust(name, *published, options=""):
         Path("cluster.json").write_text(json.dumps({"keys": [key.jwk for key in published]}))
-        return cluster.attempt(f"trust set --name {name} --issuer urn:kubernetes --audience vault --jwks cluster.json")
+        return cluster.attempt(f"trust set --name {name} --issuer urn:kubernetes --audience vault --jwks cluster.json {options}")
 
     assert trust("west", keys[1]).returncode == 0
     assert trust("west", keys[0]).stderr == ""  # No principal uses the issuer yet.
@@ -385,7 +385,22 @@ def explains_clusters_with_one_issuer(cluster, keys):
     assert second.returncode != 0 and "its own --service-account-issuer" in second.stderr, second
     assert trust("west", keys[0], keys[2]).stderr == ""  # A rotation keeps a key.
     reused = trust("west", keys[1])
-    assert reused.returncode == 0 and "all keys of the issuer west were replaced" in reused.stderr, reused
+    assert reused.returncode != 0 and "its own --name, or add --replace-keys" in reused.stderr, reused
+    assert cluster.log_in(1, keys[1].token("urn:kubernetes", sub="pod"))[0] == 401
+    assert trust("west", keys[1], options="--replace-keys").returncode == 0
+    assert cluster.log_in(1, keys[1].token("urn:kubernetes", sub="pod"))[0] == 200
+
+
+def keeps_concurrent_changes_of_credentials(cluster):
+    """No command stores an outdated list, which would lose a credential or bring one back."""
+    app = cluster.kluis("principal create --name crowded --no-secret")["appId"]
+    options = f"--id {app} --issuer west --subject"
+    cluster.kluis(f"principal credential add {options} stolen")
+    added = {f"new-{i}" for i in range(6)}
+    commands = [f"add {options} {subject}" for subject in added] + [f"remove {options} stolen"]
+    with ThreadPoolExecutor(len(commands)) as pool:
+        list(pool.map(lambda command: cluster.kluis(f"principal credential {command}"), commands))
+    assert {f["subject"] for f in cluster.kluis(f"principal show --id {app}")["federated"]} == added
 
 
 def administrator_wins(cluster, server, keys):
@@ -449,6 +464,7 @@ def with_long_interval(programs):
         administrator_wins(cluster, server, keys)
         accepts_real_tokens(cluster, server, keys)
         explains_clusters_with_one_issuer(cluster, keys)
+        keeps_concurrent_changes_of_credentials(cluster)
 
 
 def with_short_interval(programs):

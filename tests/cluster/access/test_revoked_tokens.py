@@ -1,13 +1,14 @@
-"""test_revoked_tokens.py KLUISD KLUIS: --revoke-tokens ends the tokens of one credential on every node, and the
+"""test_revoked_tokens.py KLUISD KLUIS: removing a credential ends its tokens on every node, and the
 audit record of a login names that credential.
 """
 import json
+import os
 import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from access.test_removed_credential import add_certificate, log_in  # noqa: E402
-from three_nodes import NODES, Cluster, until  # noqa: E402
+from three_nodes import NODES, Cluster, Https, until  # noqa: E402
 
 
 class Holder:
@@ -57,21 +58,29 @@ def check_login_record(cluster, who, key_id, kind):
 
 def check_secrets(cluster, app):
     stolen, rotated, kept = (Holder(cluster, app) for _ in range(3))
-    cluster.kluis(rotated.removal)
+    cluster.kluis(rotated.removal, "--keep-tokens")
+    assert cluster.attempt(f"{stolen.removal} --keep-tokens --revoke-tokens").returncode == 2
     assert stolen.statuses() == {200}
-    for _ in range(2):
-        cluster.kluis(stolen.removal, "--revoke-tokens")
+    for options in [], ["--revoke-tokens"]:
+        cluster.kluis(stolen.removal, *options)
         assert stolen.statuses() == {401} and rotated.statuses() == kept.statuses() == {200}
-    cluster.kluis(rotated.removal, "--revoke-tokens")
+    cluster.kluis(rotated.removal)
     assert rotated.statuses() == {401} and kept.statuses() == {200}
     for unknown in f"--key-id {app}", "--issuer corp --subject a", f"--issuer {'a' * 120} --subject a":
-        assert cluster.attempt(f"principal credential remove --id {app} {unknown} --revoke-tokens").returncode == 3
+        assert cluster.attempt(f"principal credential remove --id {app} {unknown}").returncode == 3
     check_login_record(cluster, app, stolen.key_id, "secret")
 
 
-def check_session_ends(cluster, who, key_id, env):
+def check_graph(cluster, app):
+    removed, kept = Holder(cluster, app), Holder(cluster, app)
+    graph = Https("graph", cluster.ports[1]["https"], "1.0")
+    graph.ask("POST", f"/v1.0/applications/{app}/removePassword", {"keyId": removed.key_id})
+    assert removed.statuses() == {401} and kept.statuses() == {200}
+
+
+def check_session_ends(cluster, command, env):
     cluster.kluis("whoami", env=env)
-    cluster.kluis(f"principal credential remove --id {who} --key-id {key_id} --revoke-tokens")
+    cluster.kluis(command)
     assert "was revoked" in cluster.attempt("whoami", env).stderr
 
 
@@ -81,7 +90,7 @@ def check_certificate(cluster, app, env):
     key_id = cluster.kluis(f"principal show --id {app}")["credentials"][-1]["keyId"]
     Path("stolen.pem").write_text(Path("stolen.pem").read_text() + Path("stolen.crt").read_text())
     cluster.kluis(f"login --service-principal -u {app} --certificate stolen.pem", env=env)
-    check_session_ends(cluster, app, key_id, env)
+    check_session_ends(cluster, f"principal credential remove --id {app} --key-id {key_id}", env)
     assert log_in(cluster, app, other, 30).returncode == 0
     check_login_record(cluster, app, key_id, "certificate")
 
@@ -94,17 +103,16 @@ def check_replaced_password(cluster, env):
     change = "principal update --id ann --password-file new"
     assert "add --current-password-file" in cluster.attempt(change, env).stderr
     assert "current password is wrong" in cluster.attempt(f"{change} --current-password-file new", env).stderr
+    other = env | {"XDG_CONFIG_HOME": os.path.abspath("other-machine")}
+    cluster.kluis("login -u ann --password-file old", env=other)
     cluster.kluis(f"{change} --current-password-file old", env=env)
-    check_session_ends(cluster, "ann", key_id, env)
-    cluster.kluis("login -u ann --password-file new", env=env)
-    cluster.kluis("whoami", env=env)
+    assert "was revoked" in cluster.attempt("whoami", other).stderr
     check_login_record(cluster, "ann", key_id, "password")
     records = cluster.kluis("audit search --principal ann")
     assert {r["status"] for r in records if r["operation"].endswith("ChangePassword")} == {"OK", "INVALID_ARGUMENT"}
     assert "old password" not in str(records) and "new password" not in str(records)
-    # Changing the password does not put an earlier token beyond a revocation.
-    changed = cluster.kluis("principal update --id ann --password-file old --current-password-file new", env=env)
-    check_session_ends(cluster, "ann", changed["credentials"][0]["keyId"], env)
+    # The session that changed the password has continued, and ends with an administrator's reset.
+    check_session_ends(cluster, "principal update --id ann --password-file old", env)
 
 
 def main():
@@ -114,6 +122,7 @@ def main():
         env = {name: value for name, value in cluster.env.items() if name != "KLUIS_TOKEN_FILE"}
         env["XDG_CONFIG_HOME"] = cluster.directory.name
         check_secrets(cluster, app)
+        check_graph(cluster, app)
         check_certificate(cluster, app, env)
         check_replaced_password(cluster, env)
 

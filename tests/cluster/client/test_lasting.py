@@ -224,7 +224,7 @@ def change_of_the_ca(cluster, clients):
 def new_client_secret(cluster, clients):
     old, = cluster.kluis(f"principal show --id {clients.id}")["credentials"]
     replace("app.secret", cluster.kluis(f"principal credential add --id {clients.id}")["password"])
-    cluster.kluis(f"principal credential remove --id {clients.id} --key-id {old['keyId']}")
+    cluster.kluis(f"principal credential remove --id {clients.id} --key-id {old['keyId']} --keep-tokens")
 
 
 def revoked_tokens(cluster, clients):

@@ -48,10 +48,12 @@ grep -q 'KLUIS_TOKEN_FILE takes precedence over this login' err || fail "no warn
 (
     export XDG_CONFIG_HOME=$dir/sourced
     log_in() { kluis login --service-principal -u "$(field appId "$1")" -p "$(field password "$1")" -o none 2>err; }
-    expire() { sed -i 's/^expires = .*/expires = 2020-01-01T00:00:00Z/' sourced/kluis/session; }
+    expire() { sed -i 's/^expires = .*/expires = 2020-01-01T00:00:00Z/; s/^token = .*/&x/' sourced/kluis/session; }
     service plain
     . node/env
     is token kluis whoami --query kind
+    is plain as plain kluis whoami --query name
+    KLUIS_CLIENT_SECRET=s fails 2 'KLUIS_CLIENT_ID is empty' kluis whoami
     log_in plain
     is '' cat err
     is plain kluis whoami --query name
@@ -72,8 +74,6 @@ grep -q 'KLUIS_TOKEN_FILE takes precedence over this login' err || fail "no warn
     echo "token_file = $token" >profile
     KLUIS_PROFILE=profile is plain kluis whoami --query name
     KLUIS_PROFILE=profile KLUIS_TOKEN_FILE='' fails 5 'run kluis configure --defaults token_file=' kluis whoami
-    expire
-    fails 5 'hint: your login has expired; log in again' kluis whoami
     rm "$token"
     KLUIS_TOKEN_FILE=$token log_in plain
     grep -q 'to use the login, run unset KLUIS_TOKEN_FILE' err || fail "no warning: $(cat err)"
@@ -83,14 +83,16 @@ grep -q 'KLUIS_TOKEN_FILE takes precedence over this login' err || fail "no warn
     fails 8 'log in with kluis login' kluis whoami
     log_in plain
     mv kept "$token"
+    # The static token never replaces a login that cannot be used.
+    fails 5 'you logged in at other endpoints' kluis whoami --endpoint "localhost:$port"
     expire
-    is token kluis whoami --query kind --only-show-errors 2>err
-    grep -q 'your login has expired, so the static token' err || fail "no warning: $(cat err)"
+    fails 5 'hint: log in again: kluis login; to use the static token' kluis whoami
+    : >sourced/kluis/session
+    fails 8 'cannot read the login' kluis whoami
     log_in plain
-    is token kluis whoami --query kind --endpoint "localhost:$port" 2>err
-    grep -q 'you logged in at other endpoints, so the static token' err || fail "no warning: $(cat err)"
-    kluis az-env --endpoint "localhost:$port" --only-show-errors -o none 2>err
-    is 1 grep -c 'you logged in at other endpoints, so the static token' err
+    is plain kluis whoami --query name
+    kluis logout
+    is token kluis whoami --query kind
 )
 
 # ---- the creator of a vault may use it
@@ -256,11 +258,23 @@ ann login --federated-token-file foreign -o none
 ann login --federated-token-file - <foreign -o none
 ann login --federated-token-file <(cat foreign) -o none
 is ann@example.org ann whoami --query name
+# Tokens end with the settings that admitted them, and stay ended when those return.
+trust() { kluis trust set --name corp --issuer https://login.example.org --jwks jwks -o none "$@"; }
+trust --audience vaults --groups-claim groups
+is ann@example.org ann whoami --query name
+for audience in others vaults; do
+    trust --audience $audience
+    fails 5 'was revoked' ann whoami
+done
+ann login --federated-token-file foreign -o none
 fails 5 'no principal has a federated credential that matches' ann login --federated-token "$(foreign bob 600)"
 fails 5 'expired' ann login --federated-token "$(foreign ann-1 -600)"
 fails 5 'does not come from a trusted issuer' ann login --federated-token x
 fails 5 'remove its federated credential first' kluis trust delete --name corp
+kluis principal credential remove --id ann@example.org --issuer corp --subject ann-1 --keep-tokens -o none
+is ann@example.org ann whoami --query name
 kluis principal credential remove --id ann@example.org --issuer corp --subject ann-1 -o none
+fails 5 'was revoked' ann whoami
 kluis trust delete --name corp
 
 # ---- purges that need approvals, and purges that are forbidden
@@ -287,6 +301,7 @@ kluis --token-file operator.token subscription set --subscription $subscription 
 kluis vault purge -n prod
 
 # ---- disabling and deleting principals, and logout
+ann login -u ann@example.org --password-file password -o none
 kluis principal update --id ann@example.org --enabled false -o none
 fails 5 'disabled or was deleted' ann whoami
 kluis principal delete --id ann@example.org

@@ -250,7 +250,7 @@ def test_a_name_never_leads_to_another_user(b):
     assert re.fullmatch(r"ann-[0-9a-f]{8}@corp", name_of(b.log_in(sub="id-ann-2")))
     assert name_of(b.log_in("other")) == "ann@other"  # The subject is the same, but the issuer is not.
     assert name_of(b.log_in(sub="3", preferred_username="-<b>é" + "x" * 200)) == "__b__" + "x" * 101 + "@corp"
-    assert name_of(b.log_in(sub="4", preferred_username=None, email="d@example.org")) == "d@example.org@corp"
+    assert name_of(b.log_in(sub="4", preferred_username=None, email="d@example.org", email_verified=True)) == "d@example.org@corp"
 
 
 def test_a_public_client_sends_no_secret(b):
@@ -320,7 +320,7 @@ def test_revoked_tokens_stay_revoked_when_the_credential_returns(b):
             b.submit("/device", user_code=device["user_code"])
             b.go(approve(b.submit("/device", user_code=device["user_code"], provider="staff"), **account("rita")))
             assert name_of(b.token(grant_type="device_code", device_code=device["device_code"])) == "rita"
-            assert kluis(f"principal credential remove {options} --revoke-tokens")["federated"] == []
+            assert kluis(f"principal credential remove {options}")["federated"] == []
             assert "was revoked" in whoami().stderr and "no principal has" in federated(account("rita"))
             revoked = tokens
 
@@ -339,9 +339,33 @@ def test_an_unverified_address_leads_to_no_user(b):
     for changes in {"email_verified": False}, {"email_verified": "false"}, {"email_verified": None}, {"email": "Erin@example.org"}:
         b.is_refused(approve(b.begin("staff"), **account("erin", **changes)), "add the subject id-erin")
     assert "has not verified it" in federated(account("erin", email_verified=False))
-    assert federated(account("erin", sub="id-other", email_verified=None)) == "erin"  # Some issuers never send the claim.
+    assert "has not verified it" in federated(account("erin", sub="id-other", email_verified=None))
     assert name_of(b.log_in("staff", **account("erin", email_verified="true"))) == "erin"
     assert "erin@staff" not in [each["name"] for each in kluis("principal list")]
+
+
+def test_an_issuer_may_control_its_addresses(b):
+    link("paul", "phone_number", "+15550100")
+    link("nora")
+    caller = {"sub": "id-paul", "phone_number": "+15550100"}
+    assert "has not verified it" in federated(caller)
+    assert federated(caller | {"phone_number_verified": True}) == "paul"
+    trust("staff", "staff", "--audience", "vault", "--controls-addresses")
+    assert federated(caller) == "paul"
+    assert "has not verified it" in federated(caller | {"phone_number_verified": False})
+    assert name_of(b.log_in("staff", **account("nora", email_verified=None))) == "nora"
+    trust("staff", "staff", "--audience", "vault")
+    assert "has not verified it" in federated(caller)
+
+
+def test_an_unverified_address_gives_no_name_and_no_group(b):
+    kluis(f"trust set --name mail --issuer {ORIGIN}/mail --issuer-ca provider.crt --groups-claim email --client-id vault "
+          "--client-secret-file secret")
+    group = kluis("group create --name bosses --issuer mail --claim-value boss@example.org")["id"]
+    for subject, verified, name in ("id-1", None, "id-1"), ("id-2", False, "id-2"), ("id-3", True, "boss@example.org"):
+        tokens = b.log_in("mail", **account("boss", sub=subject, preferred_username=None, email_verified=verified))
+        assert name_of(tokens) == f"{name}@mail"
+        assert (group in str(claims_of(tokens["access_token"]))) == bool(verified)
 
 
 def test_shared_credentials_identify_no_person(b):

@@ -656,3 +656,36 @@ TEST(no_memory, logins_and_principals_report_it)
     kl_arena_done(&arena);
     fix_free(f);
 }
+
+/* A request that does not mention tokens, as those of release 0.19 do not, ends them. */
+TEST(foreign, a_replaced_list_ends_the_tokens_of_its_credentials)
+{
+    const Kluis__V1__WhoamiRequest me = KLUIS__V1__WHOAMI_REQUEST__INIT;
+    struct kl_buf token =
+        fixture_token("{\"alg\":\"RS256\"}", "{\"iss\":\"" ISSUER "\",\"aud\":\"" AUDIENCE
+                                             "\",\"exp\":9999999999,\"sub\":\"ann\"}");
+    Kluis__V1__PrincipalUpdateRequest update = KLUIS__V1__PRINCIPAL_UPDATE_REQUEST__INIT;
+    Kluis__V1__TokenRequest login = KLUIS__V1__TOKEN_REQUEST__INIT;
+    struct fix *f = people_new();
+    const struct person by_secret = people_service(f, "job");
+    struct person p = by_secret;
+    struct answer a;
+
+    CHECK_OK(kl_buf_put(&token, "", 1));
+    trust(f, &p);
+    login.foreign = (char *)token.ptr;
+    a = call(f, "/kluis.v1.Identity/Token", &login.base);
+    CHECK_OK(a.st);
+    (void)snprintf(p.token, sizeof p.token, "Bearer %s",
+                   ((Kluis__V1__TokenResponse *)a.response)->access_token);
+    trust(f, &p);
+    CHECK_OK(people_status(f, &p, "/kluis.v1.Identity/Whoami", &me.base));
+    update.id = p.id;
+    update.set_federated = true;
+    CHECK_OK(call_status(f, "/kluis.v1.Principals/Update", &update.base));
+    CHECK_STATUS(people_status(f, &p, "/kluis.v1.Identity/Whoami", &me.base), KL_UNAUTHENTICATED);
+    CHECK_OK(people_status(f, &by_secret, "/kluis.v1.Identity/Whoami", &me.base));
+    answer_free(&a);
+    kl_buf_wipe(&token);
+    fix_free(f);
+}

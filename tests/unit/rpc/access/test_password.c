@@ -85,13 +85,15 @@ TEST(password, needs_the_user_and_both_passwords)
     fix_free(s.f);
 }
 
-TEST(password, a_retry_succeeds_and_changes_nothing)
+TEST(password, ends_the_token_and_a_retry_changes_nothing)
 {
     struct scene s;
 
     scene_init(&s);
     expect(fix_ask(s.f, &s.ask), KL_OK, "");
     s.req.password = TEXT("the third password");
+    expect(fix_ask(s.f, &s.ask), KL_UNAUTHENTICATED, "authorization");
+    CHECK_OK(log_in(&s, NEW));
     expect(fix_ask(s.f, &s.ask), KL_OK, "");
     draw_id(s.f, s.id);
     expect(fix_ask(s.f, &s.ask), KL_INVALID_ARGUMENT, "current_password");

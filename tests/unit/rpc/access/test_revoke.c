@@ -457,6 +457,32 @@ static struct person with_new_secret(struct fix *f, struct person p)
     return p;
 }
 
+/* Level 19 is that of a cluster during a rolling upgrade from release 0.19. */
+TEST(revoke, a_removal_ends_tokens_or_is_refused)
+{
+    static const char remove[] = "/kluis.v1.Principals/RemoveCredential";
+    const Kluis__V1__WhoamiRequest me = KLUIS__V1__WHOAMI_REQUEST__INIT;
+    Kluis__V1__PrincipalRemoveCredentialRequest req =
+        KLUIS__V1__PRINCIPAL_REMOVE_CREDENTIAL_REQUEST__INIT;
+    struct fix *f = at_level(KL_LEVEL_17);
+    struct person rotated = people_service(f, "job");
+    struct person stolen = with_new_secret(f, rotated);
+
+    req.id = rotated.id;
+    req.credential_id = rotated.credential_id;
+    CHECK_STATUS(call_status(f, remove, &req.base), KL_QUORUM);
+    req.keep_tokens = true;
+    CHECK_OK(call_status(f, remove, &req.base));
+    fix_raise(f, 0, KL_LEVEL_19);
+    req.credential_id = stolen.credential_id;
+    req.keep_tokens = false;
+    CHECK_OK(call_status(f, remove, &req.base));
+    CHECK_STATUS(people_status(f, &stolen, "/kluis.v1.Identity/Whoami", &me.base),
+                 KL_UNAUTHENTICATED);
+    CHECK_OK(people_status(f, &rotated, "/kluis.v1.Identity/Whoami", &me.base));
+    fix_free(f);
+}
+
 TEST(revoke, a_full_list_revives_no_token)
 {
     const Kluis__V1__WhoamiRequest me = KLUIS__V1__WHOAMI_REQUEST__INIT;
