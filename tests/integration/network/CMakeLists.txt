@@ -2,3 +2,5 @@
 foreach(script loopback proxies)
   kluis_script(${script} 300 ${programs})
 endforeach()
+
+kluis_script(rollout 60)
