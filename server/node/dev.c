@@ -124,41 +124,127 @@ static enum kl_status dev_token(const char *dir, char sha256_hex[65], char *err,
     return st;
 }
 
-static enum kl_status dev_certificates(const struct kl_dev_options *o, char *err, size_t err_len)
+/*
+ * ---- the CA and its certificates ----
+ *
+ * Users put the CA into their browsers, so its key is deleted as soon as it has signed the node's
+ * certificates. If a later start needs another certificate, it makes a new CA. Name constraints
+ * would be weaker: some verifiers ignore those of a root, and Go rejects the node's URI under them.
+ */
+
+/* Writes the path of DIR/NAME with a suffix. kl_dev_prepare() has checked the length of DIR. */
+static const char *file_in(char out[PATH_LEN], const char *dir, const char *name,
+                           const char *suffix)
+{
+    (void)snprintf(out, PATH_LEN, "%s/%s%s", dir, name, suffix);
+    return out;
+}
+
+static bool has_file(const char *dir, const char *name, const char *suffix)
+{
+    char path[PATH_LEN];
+
+    return access(file_in(path, dir, name, suffix), F_OK) == 0;
+}
+
+/* Creates the seal, which from then on marks the directory as that of a development node. */
+static enum kl_status dev_seal(const char *dir, char *err, size_t err_len)
+{
+    char path[PATH_LEN];
+
+    if (has_file(dir, "seal", ".key")) {
+        return KL_OK;
+    }
+    if (has_file(dir, "ca", ".key") && kl_ca_was_made_for(dir, dev_cluster)) {
+        (void)snprintf(err, err_len,
+                       "%s holds the key of a CA but no development node, and --dev would delete "
+                       "that key; use another directory",
+                       dir);
+        return KL_ALREADY_EXISTS;
+    }
+    return kl_seal_file_create(file_in(path, dir, "seal", ".key"), &kl_real_entropy, err, err_len);
+}
+
+/* Renames the certificates to NAME.crt.old. The CA is last, so that a crash repeats this step. */
+static enum kl_status set_certificates_aside(const char *dir, char *err, size_t err_len)
+{
+    static const char *const names[] = {"node", "https", "https-microsoft", "ca"};
+    char from[PATH_LEN], to[PATH_LEN];
+
+    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
+        if (rename(file_in(from, dir, names[i], ".crt"), file_in(to, dir, names[i], ".crt.old")) !=
+                0 &&
+            errno != ENOENT) {
+            (void)snprintf(err, err_len, "%s: %s", from, strerrordesc_np(errno));
+            return KL_IO;
+        }
+    }
+    return KL_OK;
+}
+
+/* Makes sure that there is a CA, with its key if a certificate is missing. */
+static enum kl_status dev_ca(const struct kl_dev_options *o, char *err, size_t err_len)
+{
+    const char *dir = o->dir;
+    const bool complete = has_file(dir, "node", ".crt") && has_file(dir, https_files(o), ".crt");
+    enum kl_status st;
+
+    if (!has_file(dir, "ca", ".crt")) {
+        return kl_ca_create(dir, dev_cluster, CERT_DAYS, err, err_len);
+    }
+    if (complete || has_file(dir, "ca", ".key") || !kl_ca_was_made_for(dir, dev_cluster)) {
+        return KL_OK;
+    }
+    kl_log(KL_LOG_WARN, "main",
+           "the node needs another certificate, so it replaces its CA; clients that have a copy of "
+           "ca.crt must trust the new one dir=%s",
+           dir);
+    st = set_certificates_aside(dir, err, err_len);
+    return st == KL_OK ? kl_ca_create(dir, dev_cluster, CERT_DAYS, err, err_len) : st;
+}
+
+static enum kl_status issue_https(const struct kl_dev_options *o, char *err, size_t err_len)
 {
     const struct kl_host_names names = dev_hosts(o);
-    const char *dir = o->dir;
     char hosts[KL_HOST_LIST_SIZE];
-    char https_crt[32];
-    char path[PATH_LEN];
-    enum kl_status st = join_path(path, dir, "ca.crt");
 
-    if (st == KL_OK && access(path, F_OK) != 0) {
-        st = kl_ca_create(dir, dev_cluster, CERT_DAYS, err, err_len);
+    if (has_file(o->dir, https_files(o), ".crt")) {
+        return KL_OK;
     }
-    if (st == KL_OK) {
-        st = join_path(path, dir, "node.crt");
-    }
-    if (st == KL_OK && access(path, F_OK) != 0) {
-        st = kl_ca_issue(dir, "node", dev_cluster, 1, "localhost,127.0.0.1,::1", CERT_DAYS, err,
+    kl_host_names_list(&names, hosts);
+    return kl_ca_issue(o->dir, https_files(o), dev_cluster, 0, hosts, CERT_DAYS, err, err_len);
+}
+
+static enum kl_status dev_certificates(const struct kl_dev_options *o, char *err, size_t err_len)
+{
+    const struct kl_dev_options plain = {.dir = o->dir};
+    char key[PATH_LEN];
+    enum kl_status st = dev_ca(o, err, err_len);
+
+    if (st == KL_OK && !has_file(o->dir, "node", ".crt")) {
+        st = kl_ca_issue(o->dir, "node", dev_cluster, 1, "localhost,127.0.0.1,::1", CERT_DAYS, err,
                          err_len);
     }
     if (st == KL_OK) {
-        (void)snprintf(https_crt, sizeof https_crt, "%s.crt", https_files(o));
-        st = join_path(path, dir, https_crt);
+        st = issue_https(o, err, err_len);
     }
-    if (st == KL_OK && access(path, F_OK) != 0) {
-        kl_host_names_list(&names, hosts);
-        st = kl_ca_issue(dir, https_files(o), dev_cluster, 0, hosts, CERT_DAYS, err, err_len);
+    /* A CA that the user has supplied keeps its key. */
+    if (st != KL_OK || !has_file(o->dir, "ca", ".key") ||
+        !kl_ca_was_made_for(o->dir, dev_cluster)) {
+        return st;
     }
-    if (st == KL_OK) {
-        st = join_path(path, dir, "seal.key");
-    }
-    if (st == KL_OK && access(path, F_OK) != 0) {
-        st = kl_seal_file_create(path, &kl_real_entropy, err, err_len);
+    /* Dropping --microsoft-names then needs no new CA. The reverse must need one, because a browser
+     * that trusts this CA would accept the certificate for Microsoft's names. */
+    st = issue_https(&plain, err, err_len);
+    if (st == KL_OK && unlink(file_in(key, o->dir, "ca", ".key")) != 0) {
+        (void)snprintf(err, err_len, "cannot delete the CA's key %s: %s", key,
+                       strerrordesc_np(errno));
+        return KL_IO;
     }
     return st;
 }
+
+/* ---- the configuration ---- */
 
 static enum kl_status dev_config(const struct kl_dev_options *o, const char *path,
                                  const char *token_hash, char *err, size_t err_len)
@@ -282,11 +368,15 @@ enum kl_status kl_dev_prepare(const struct kl_dev_options *o, char *config_path,
         }
         return st;
     }
-    if (snprintf(config_path, config_path_len, "%s/kluisd.conf", o->dir) >= (int)config_path_len) {
+    if (snprintf(config_path, config_path_len, "%s/kluisd.conf", o->dir) >= (int)config_path_len ||
+        join_path(data, o->dir, "https-microsoft.crt.old") != KL_OK) {
         (void)snprintf(err, err_len, "%s: path too long", o->dir);
         return KL_TOO_LARGE;
     }
-    st = dev_certificates(o, err, err_len);
+    st = dev_seal(o->dir, err, err_len);
+    if (st == KL_OK) {
+        st = dev_certificates(o, err, err_len);
+    }
     if (st == KL_OK) {
         st = dev_token(o->dir, token_hash, err, err_len);
     }

@@ -630,6 +630,24 @@ enum kl_status kl_ca_issue(const char *dir, const char *name, const char *cluste
     return st == KL_OK ? issue(dir, &leaf, false, &c) : st;
 }
 
+bool kl_ca_was_made_for(const char *dir, const char *cluster)
+{
+    char ignored[1];
+    const struct complaint c = {ignored, sizeof ignored};
+    X509_NAME *name = X509_NAME_new();
+    struct paths paths = {.cert = ""};
+    X509 *ca = NULL;
+    const bool is = name != NULL && set_name(name, cluster, KL_CA_COMMON_NAME) &&
+                    paths_of(dir, "ca", &c, &paths) == KL_OK &&
+                    load_cert(paths.cert, &c, &ca) == KL_OK &&
+                    X509_NAME_cmp(X509_get_subject_name(ca), name) == 0;
+
+    X509_free(ca);
+    X509_NAME_free(name);
+    ERR_clear_error();
+    return is;
+}
+
 enum kl_status kl_ca_renew_leaf(const char *dir, const char *name, int days, char *err,
                                 size_t err_len)
 {

@@ -8,6 +8,7 @@
 
 #include "common/status.h"
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
@@ -27,6 +28,8 @@ KL_MUST_USE enum kl_status kl_ca_create(const char *dir, const char *cluster, un
 KL_MUST_USE enum kl_status kl_ca_issue(const char *dir, const char *name, const char *cluster,
                                        uint64_t node_id, const char *hosts, int days, char *err,
                                        size_t err_len);
+/* Returns true if DIR/ca.crt has the subject that kl_ca_create() gives the CA of this cluster. */
+bool kl_ca_was_made_for(const char *dir, const char *cluster);
 /* Works like kl_ca_issue(), with the names and node id of the existing DIR/NAME.crt, which may have
  * expired. */
 KL_MUST_USE enum kl_status kl_ca_renew_leaf(const char *dir, const char *name, int days, char *err,

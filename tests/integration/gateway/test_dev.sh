@@ -42,6 +42,7 @@ names() { kluis principal list -o json | jq -r 'map(.name) | sort | join(" ")'; 
 # ---- a restart keeps both principals, and the directory's name stays text
 home="$dir/it's \$(touch ran) \"x\""
 cat node/*.login >before
+cp node/ca.crt first-ca.crt
 chmod 660 node/env
 restart
 [ ! -e ran ] || fail "the shell ran a part of the directory's name"
@@ -77,3 +78,31 @@ restart
 grep -q 'warn .*service.login does not hold' log || fail "no warning: $(cat log)"
 is '' echo "${AZURE_AUTHORITY_HOST:-}"
 is 'kluis-dev kluis-dev-service kluis-dev2' names
+
+# ---- the CA's key is not kept, and a restart keeps the CA
+[ ! -e "$home/ca.key" ] || fail "the key of the CA, which browsers trust, is still there"
+[ ! -e "$home/https-microsoft.crt" ] || fail "the CA has signed Microsoft's names"
+cmp first-ca.crt "$home/ca.crt"
+
+# ---- a directory of an earlier release keeps its CA and loses the key; another cluster's CA keeps both
+for cluster in company dev; do
+    rm -f "$home"/{ca,node,https}.{crt,key}
+    "$kluisd" --make-ca "$home" --cluster $cluster >/dev/null
+    cp "$home/ca.crt" earlier.crt
+    restart
+    cmp earlier.crt "$home/ca.crt"
+    is "$([ $cluster = dev ] || echo ca.key)" find "$home" -name 'ca.key*' -printf %f
+done
+
+# ---- a missing certificate brings a new CA
+rm "$home/https.crt"
+restart
+if cmp -s earlier.crt "$home/ca.crt" || [ -e "$home/ca.key" ]; then fail "the CA was not replaced: $(cat log)"; fi
+grep -q 'replaces its CA' log || fail "no warning: $(cat log)"
+openssl verify -CAfile "$home/ca.crt" "$home/https.crt" >/dev/null
+is 'kluis-dev kluis-dev-service kluis-dev2' names
+
+# ---- the folder of a real CA is left alone, even if its cluster is called dev
+"$kluisd" --make-ca real --cluster dev >/dev/null
+refused 3 'would delete that key' "$kluisd" --dev --dir real
+is $'ca.crt\nca.key' ls real
