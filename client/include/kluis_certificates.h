@@ -183,7 +183,8 @@ KLUIS_API enum kluis_status
 kluis_certificate_cancel_request(struct kluis_client *client, const char *vault, const char *name,
                                  uint32_t timeout_ms, struct kluis_certificate_request **out);
 
-/* Deletes a pending or cancelled signing request. Returns KLUIS_NOT_FOUND if there is none. See
+/* Deletes a pending or cancelled signing request. It stays recoverable as a deleted certificate,
+ * which (*out)->status_details names. Returns KLUIS_NOT_FOUND if there is none. See
  * also kluis_certificate_delete_request_ex(). Blocks for up to timeout_ms. Free *out with
  * kluis_certificate_request_free(); out may be NULL. */
 KLUIS_API enum kluis_status

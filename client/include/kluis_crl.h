@@ -18,14 +18,18 @@ struct kluis_crl_entry {
     const char *serial; /* The serial number in upper-case hexadecimal digits. */
     const char *reason;
     uint64_t revoked_s; /* The revocation date, in Unix seconds. */
-    /* After a revocation by name for keyCompromise: how many other versions of the certificate have
-     * the same key and are still valid. Revoke those too. */
+    /* After a revocation for keyCompromise: how many other unexpired versions in the vault have the
+     * same key and could not be revoked. Unless this is 0, the key is still certified. */
     uint32_t same_key_versions;
     /* After a revocation by serial number: the number names no key of the authority. The revocation
      * then has no effect, unless a release below feature level 17 signed the certificate. The
      * serial number of such a certificate never names a key, but revoking it works. If a version of
      * the authority was purged, that call stores the entry and then fails. */
     bool unknown_signer;
+    /* The first of the same_key_versions, each as "NAME/VERSION (CAUSE)". */
+    const char *same_key_details;
+    /* How many other unexpired versions with that key are revoked, by this call or an earlier one. */
+    uint32_t same_key_revoked;
 };
 
 /* Frees an entry. Accepts NULL. */
@@ -37,6 +41,7 @@ KLUIS_API void kluis_crl_entry_free(struct kluis_crl_entry *entry);
  * "unspecified", "keyCompromise", "affiliationChanged", "superseded", "cessationOfOperation" or
  * "privilegeWithdrawn". When the call returns, the authority's revocation list has the entry. A
  * repeated call returns the first entry, in which only "keyCompromise" replaces the reason.
+ * "keyCompromise" also revokes the other versions in the vault that have the same key.
  * Requires the permission to update `ca`. Blocks for up to timeout_ms. Free *out with
  * kluis_crl_entry_free(); out may be NULL.
  */

@@ -123,6 +123,9 @@ KL_MUST_USE enum kl_status kl_core_version_place(const struct kl_view *view,
 KL_MUST_USE enum kl_status kl_core_item(const struct kl_view *view, struct kl_arena *arena,
                                         struct kl_bytes vault_id, uint32_t kind, const char *name,
                                         Kluis__Store__ItemRecord **out);
+/* Writes the name of the deleted certificate that keeps a signing request after its removal. */
+void kl_core_kept_request_name(const Kluis__Store__ItemRecord *request,
+                               char out[KL_OBJECT_NAME_MAX + 1]);
 /* Loads the state of an unfinished restore into the vault, or returns KL_NOT_FOUND. The restore may
  * have expired already, so check its not_before_ms. */
 KL_MUST_USE enum kl_status kl_core_staged_vault(const struct kl_view *view, struct kl_arena *arena,

@@ -128,6 +128,8 @@ static const struct newer {
     {&kluis__store__topology_region__descriptor, 440 /* lost */, KL_LEVEL_16},
     {&kluis__log__items_change__descriptor, 460 /* event */, KL_LEVEL_17},
     {&kluis__log__object_set__descriptor, 460 /* signer_crls */, KL_LEVEL_17},
+    {&kluis__log__object_set__descriptor, 640 /* key_fingerprint */, KL_LEVEL_20},
+    {&kluis__log__items_change__descriptor, 640 /* same_key_events */, KL_LEVEL_20},
     {&kluis__log__object_acted__descriptor, 460 /* failure */, KL_LEVEL_17},
     {&kluis__store__due_record__descriptor, 460 /* failure */, KL_LEVEL_17},
     {&kluis__log__command__descriptor, KLUIS__LOG__COMMAND__OP_CLOCK_UPDATE, KL_LEVEL_18},

@@ -203,6 +203,9 @@ struct kl_call {
      * Use it while call->read is open. */
     enum kl_status (*may_sign)(const struct kl_call *call, const Kluis__Store__VaultRecord *vault,
                                const char *name);
+    /* Does the same for a revocation in the vault's certificate authority of that name. */
+    enum kl_status (*may_revoke)(const struct kl_call *call, const Kluis__Store__VaultRecord *vault,
+                                 const char *name);
     /* Sets *yes if the approver of a purge still exists, is enabled and is permitted to make this
      * call. Use it only for purges, while call->read is open. */
     enum kl_status (*approver_may)(const struct kl_call *call, const char *approver, bool *yes);

@@ -514,20 +514,35 @@ static enum kl_status may_list(const struct kl_call *call, const Kluis__Store__V
                : KL_FORBIDDEN;
 }
 
-static enum kl_status may_sign(const struct kl_call *call, const Kluis__Store__VaultRecord *vault,
-                               const char *name)
+/* Returns KL_OK if the caller may call the method on another object of the vault. */
+static enum kl_status may_call(const struct kl_call *call, const Kluis__Store__VaultRecord *vault,
+                               const struct kl_method *method, enum kl_permission permission,
+                               const char *kind, const char *name)
 {
-    struct kl_resource where = {.method = KL_RPC(Keys, Sign), .role_based = vault->role_based};
+    struct kl_resource where = {.method = method, .role_based = vault->role_based};
     enum kl_status st = KL_OK;
 
-    kl_realm_of_vault(vault, KL_PERMISSION_KEY_SIGN, &where.at);
+    kl_realm_of_vault(vault, permission, &where.at);
     where.at.depth = KL_AT_OBJECT;
-    (void)snprintf(where.at.kind, sizeof where.at.kind, "keys");
+    (void)snprintf(where.at.kind, sizeof where.at.kind, "%s", kind);
     kl_name_fold(name, where.at.object, sizeof where.at.object);
     if (call->who != NULL && !vault->role_based) {
         st = read_policy(&call->read->view, vault, call->who, &where.policy);
     }
-    return st != KL_OK || kl_call_holds(call, KL_PERMISSION_KEY_SIGN, &where) ? st : KL_FORBIDDEN;
+    return st != KL_OK || kl_call_holds(call, permission, &where) ? st : KL_FORBIDDEN;
+}
+
+static enum kl_status may_sign(const struct kl_call *call, const Kluis__Store__VaultRecord *vault,
+                               const char *name)
+{
+    return may_call(call, vault, KL_RPC(Keys, Sign), KL_PERMISSION_KEY_SIGN, "keys", name);
+}
+
+static enum kl_status may_revoke(const struct kl_call *call, const Kluis__Store__VaultRecord *vault,
+                                 const char *name)
+{
+    return may_call(call, vault, KL_RPC(Certificates, Revoke), KL_PERMISSION_CERTIFICATE_UPDATE,
+                    "certificates", name);
 }
 
 bool kl_permissions_need_view(const struct kl_work *w)
@@ -549,6 +564,7 @@ enum kl_status kl_authorise_here(struct kl_work *w, const struct kl_read *read)
     w->call.static_tokens = w->auth == NULL ? NULL : w->auth->auth;
     w->call.may_list = may_list;
     w->call.may_sign = may_sign;
+    w->call.may_revoke = may_revoke;
     w->call.approver_may = kl_approver_may;
     w->resolved.authorized_by = NULL; /* Clear the result of any earlier planning of this call. */
     if (kl_permissions_need_view(w)) {

@@ -339,7 +339,8 @@ await refused('certificate: restore onto a name in use', 409, ['Conflict'],
 await check('certificate: delete', () => done(certificates.beginDeleteCertificate('c1', fast)),
     (d) => d.recoveryId === `${url(A)}/deletedcertificates/c1`);
 await refused('certificate: its secret is gone, too', 404, ['SecretNotFound'], () => secrets.getSecret('c1'));
-await check('certificate: list deleted', () => names(certificates.listDeletedCertificates()), (l) => l.join() === 'c1');
+await check('certificate: list deleted', () => names(certificates.listDeletedCertificates()),
+    (l) => /^c1,cp-request-[0-9a-f]{8}$/.test(l.join()));
 await check('certificate: recover',
     () => done(certificates.beginRecoverDeletedCertificate('c1', fast)),
     (c) => c.name === 'c1');

@@ -331,7 +331,7 @@ err('cert restore, in use', ResourceExistsError, 409, 'Conflict', lambda: C.rest
 run('cert delete', lambda: C.begin_delete_certificate('c1').result(),
     lambda d: d.recovery_id.endswith('/deletedcertificates/c1'))
 err('backing secret gone', ResourceNotFoundError, 404, 'SecretNotFound', lambda: S.get_secret('c1'))
-run('cert deleted list', lambda: [x.name for x in C.list_deleted_certificates()], lambda l: l == ['c1'])
+run('cert deleted list', lambda: [x.name[:10] for x in C.list_deleted_certificates()], lambda l: l == ['c1', 'cp-request'])
 run('cert recover', lambda: C.begin_recover_deleted_certificate('c1').result())
 C.begin_delete_certificate('c1').wait()
 run('cert purge', lambda: C.purge_deleted_certificate('c1'))

@@ -4,6 +4,25 @@
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
 
+/* Reports the other versions with a compromised key, and returns the exit code. */
+static int report_same_key(struct kl_cli *cli, const struct kluis_crl_entry *entry)
+{
+    if (entry->same_key_revoked != 0) {
+        (void)kl_cli_complain(cli, KL_CLI_OK,
+                              "other versions with the same key are revoked too (%u in all); if "
+                              "one is in use, replace it with kluis certificate create",
+                              (unsigned)entry->same_key_revoked);
+    }
+    if (entry->same_key_versions == 0) {
+        return KL_CLI_OK;
+    }
+    return kl_cli_complain(cli, KL_CLI_PARTIAL,
+                           "other versions with the same key are still valid (%u in all): %s; "
+                           "have their issuers revoke them, or remove the cause and repeat this "
+                           "command",
+                           (unsigned)entry->same_key_versions, entry->same_key_details);
+}
+
 int kl_cli_certificate_revoke(struct kl_cli *cli)
 {
     static const struct kl_cli_column rows[] = {
@@ -16,6 +35,7 @@ int kl_cli_certificate_revoke(struct kl_cli *cli)
     struct kluis_crl_entry *entry = NULL;
     enum kluis_status st;
     json_t *result;
+    int code, printed;
 
     if ((name == NULL) == (serial == NULL) || (serial != NULL && version != NULL)) {
         return kl_cli_complain(cli, KL_CLI_USAGE,
@@ -29,13 +49,7 @@ int kl_cli_certificate_revoke(struct kl_cli *cli)
         return kl_cli_failed(cli, st);
     }
     cli->committed = true;
-    if (entry->same_key_versions != 0) {
-        (void)kl_cli_complain(
-            cli, KL_CLI_OK,
-            "other versions of %s have the same key and are still valid (%u in all); find "
-            "them with kluis certificate list-versions, and revoke each with --version",
-            name, (unsigned)entry->same_key_versions);
-    }
+    code = report_same_key(cli, entry);
     if (entry->unknown_signer) {
         (void)kl_cli_complain(
             cli, KL_CLI_OK,
@@ -48,5 +62,6 @@ int kl_cli_certificate_revoke(struct kl_cli *cli)
                                    "reason", kl_cli_text(entry->reason), "revoked",
                                    kl_cli_date(entry->revoked_s)));
     kluis_crl_entry_free(entry);
-    return kl_cli_print(cli, result, KL_CLI_COLUMNS(rows));
+    printed = kl_cli_print(cli, result, KL_CLI_COLUMNS(rows));
+    return printed != KL_CLI_OK ? printed : code;
 }

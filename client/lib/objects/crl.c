@@ -14,8 +14,13 @@ static enum kl_status entry_take(ProtobufCMessage **response, struct kluis_crl_e
     if (entry == NULL) {
         return KL_NO_MEMORY;
     }
-    *entry = (struct kluis_crl_entry){r->serial, r->reason, r->revoked_s, r->same_key_versions,
-                                      r->unknown_signer != 0};
+    *entry = (struct kluis_crl_entry){.serial = r->serial,
+                                      .reason = r->reason,
+                                      .revoked_s = r->revoked_s,
+                                      .same_key_versions = r->same_key_versions,
+                                      .unknown_signer = r->unknown_signer != 0,
+                                      .same_key_details = r->same_key_details,
+                                      .same_key_revoked = r->same_key_revoked};
     *out = entry;
     return KL_OK;
 }

@@ -3,6 +3,8 @@
 
 #include "server/core/core.h"
 
+#include "item.pb-c.h"
+
 static const ProtobufCBinaryData no_id = {0, NULL};
 
 static enum kl_status refuse_changed(struct kl_outcome *out)
@@ -40,6 +42,45 @@ enum kl_status kl_guard_check_item(struct kl_txn *txn, const Kluis__Store__Vault
     }
     return kl_pb_eq(st == KL_OK ? item->item_id : no_id, seen->item_id) ? KL_OK
                                                                         : refuse_changed(out);
+}
+
+struct key_search {
+    uint64_t fingerprint;
+    bool found;
+    bool no_memory;
+};
+
+static bool search_crls(void *arg, const Kluis__Store__ItemRecord *item)
+{
+    struct key_search *s = arg;
+    const Kluis__Item__Crls *crls;
+    struct kl_arena arena;
+
+    kl_arena_init(&arena);
+    crls = kluis__item__crls__unpack(&arena.allocator, item->value.len, item->value.data);
+    for (size_t i = 0; crls != NULL && i < crls->n_compromised; i++) {
+        s->found = s->found || crls->compromised[i] == s->fingerprint;
+    }
+    s->no_memory = arena.no_memory;
+    kl_arena_done(&arena);
+    return !s->found && !s->no_memory;
+}
+
+enum kl_status kl_guard_check_key(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault,
+                                  uint64_t fingerprint, struct kl_outcome *out)
+{
+    struct key_search s = {.fingerprint = fingerprint};
+    struct kl_view view;
+    enum kl_status st = kl_txn_view(txn, &view);
+
+    if (st != KL_OK) {
+        return st;
+    }
+    st = kl_core_items(&view, kl_pb_bytes(vault->vault_id), KL_ITEM_CRL, "", search_crls, &s);
+    if (st != KL_OK || s.no_memory) {
+        return s.no_memory ? KL_NO_MEMORY : st;
+    }
+    return s.found ? kl_refuse(out, KL_CHANGED, NULL) : KL_OK;
 }
 
 /* Checks that the name still belongs to the object whose purge was planned. */

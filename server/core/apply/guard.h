@@ -40,6 +40,8 @@
  *   The command carries the ids of both.
  * - A key that the CA certifies again was not revoked there as compromised. The command carries the
  *   id of the CA's revocation lists.
+ * - A key that is reused, merged or imported was not revoked as compromised in any CA of the vault.
+ *   The command carries the key's fingerprint.
  * - A certificate does not become a CA, and a CA stays one. Apply compares the policy with the
  *   stored one.
  * - A merge answers the pending request. The command carries the request's id.
@@ -47,6 +49,8 @@
  *   request's id, and apply reads the name.
  * - The request of a deleted certificate is removed only by the purge. Apply reads the certificate
  *   before it changes the request.
+ * - A request that is deleted or replaced does not hold the only copy of its key. Apply compares the
+ *   keys, and otherwise keeps the request as a deleted certificate.
  * - A key exchange key gets no other operations. Apply reads the key.
  * - A wrapping key is not being retired. Apply compares it with the current root key or vault key.
  * - A restored object's name is free; a vault that is restored into is empty. Apply reads the
@@ -88,5 +92,10 @@ KL_MUST_USE enum kl_status kl_guard_check_item(struct kl_txn *txn,
                                                const Kluis__Store__VaultRecord *vault,
                                                const Kluis__Log__Guard__Item *seen,
                                                struct kl_outcome *out);
+/* Refuses a command with KL_CHANGED, in out->status, if a CA of the vault has revoked the key with
+ * that fingerprint as compromised. */
+KL_MUST_USE enum kl_status kl_guard_check_key(struct kl_txn *txn,
+                                              const Kluis__Store__VaultRecord *vault,
+                                              uint64_t fingerprint, struct kl_outcome *out);
 
 #endif

@@ -1,10 +1,11 @@
 /*
  * Applies the commands for items (ItemRecord): small records such as a vault's issuers and access
  * policies, or the principals and roles in the metadata group. An item is always replaced as a
- * whole, and deleting it is immediate and permanent.
+ * whole, and deleting it is immediate and permanent, except for a signing request (pending.h).
  */
 #include "server/core/apply/apply.h"
 
+#include "server/core/apply/pending.h"
 #include "server/core/records/webhooks.h"
 
 /* Validates an item for ItemPut and ItemDelete, which accept only the kinds of feature level 5. */
@@ -82,6 +83,9 @@ enum kl_status kl_apply_item_put(struct kl_txn *txn, const Kluis__Log__Command *
     if (st == KL_OK && out->status == KL_OK) {
         st = kl_item_key_is_current(txn, op->vault, op->item, out);
     }
+    if (st == KL_OK && out->status == KL_OK) {
+        st = kl_pending_keep_key(txn, op->vault, old, op->item, out);
+    }
     if (st != KL_OK || out->status != KL_OK) {
         return st;
     }
@@ -112,6 +116,9 @@ enum kl_status kl_apply_item_delete(struct kl_txn *txn, const Kluis__Log__Comman
         return kl_refuse(out, KL_INVALID_ARGUMENT, "item");
     }
     st = find(txn, op->vault, op->vault_id, op->kind, op->name, op->expected_id, &old, out);
+    if (st == KL_OK && out->status == KL_OK) {
+        st = kl_pending_keep_key(txn, op->vault, old, NULL, out);
+    }
     if (st != KL_OK || out->status != KL_OK) {
         return st;
     }
@@ -204,6 +211,16 @@ static bool is_revocation(const Kluis__Store__EventRecord *event)
            (event->version_id.len == 0 || kl_is_id(event->version_id));
 }
 
+static bool events_valid(const Kluis__Log__ItemsChange *op, bool metadata)
+{
+    for (size_t i = 0; i < op->n_same_key_events; i++) {
+        if (metadata || !is_revocation(op->same_key_events[i])) {
+            return false;
+        }
+    }
+    return op->event == NULL || (!metadata && is_revocation(op->event));
+}
+
 static void note_revocation(struct kl_txn *txn, struct kl_bytes vault_id,
                             const Kluis__Store__EventRecord *event)
 {
@@ -226,9 +243,8 @@ enum kl_status kl_apply_items_change(struct kl_txn *txn, const Kluis__Log__Comma
     bool access_changed = false;
     bool policy_changed = false;
     uint8_t index[8];
-    enum kl_status st = op->event != NULL && (metadata || !is_revocation(op->event))
-                            ? kl_refuse(out, KL_INVALID_ARGUMENT, "event")
-                            : find_owner(txn, op, out);
+    enum kl_status st = events_valid(op, metadata) ? find_owner(txn, op, out)
+                                                   : kl_refuse(out, KL_INVALID_ARGUMENT, "event");
 
     for (size_t i = 0; st == KL_OK && out->status == KL_OK && i < op->n_changes; i++) {
         st = check_change(txn, owner, metadata, op->changes[i], out);
@@ -262,6 +278,9 @@ enum kl_status kl_apply_items_change(struct kl_txn *txn, const Kluis__Log__Comma
     }
     if (op->event != NULL) {
         note_revocation(txn, owner, op->event);
+    }
+    for (size_t i = 0; i < op->n_same_key_events; i++) {
+        note_revocation(txn, owner, op->same_key_events[i]);
     }
     out->count = (uint32_t)op->n_changes;
     return KL_OK;

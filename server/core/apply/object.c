@@ -232,17 +232,17 @@ static enum kl_status set_policies(struct kl_txn *txn, const Kluis__Log__ObjectS
 /* Refuses with KL_CHANGED if the signing request that this version completes has changed or is
  * gone. */
 static enum kl_status check_item(struct kl_txn *txn, const Kluis__Log__ObjectSet *op,
-                                 const struct kl_target *t, struct kl_outcome *out)
+                                 const struct kl_target *t, Kluis__Store__ItemRecord **item,
+                                 struct kl_outcome *out)
 {
-    Kluis__Store__ItemRecord *item = NULL;
     enum kl_status st;
 
     if (op->ends_item.len == 0) {
         return KL_OK;
     }
     st = kl_txn_load(txn, kl_key_item(kl_pb_bytes(t->vault->vault_id), KL_ITEM_REQUEST, op->name),
-                     &kluis__store__item_record__descriptor, &item);
-    if (st == KL_NOT_FOUND || (st == KL_OK && !kl_pb_eq(item->item_id, op->ends_item))) {
+                     &kluis__store__item_record__descriptor, item);
+    if (st == KL_NOT_FOUND || (st == KL_OK && !kl_pb_eq((*item)->item_id, op->ends_item))) {
         return kl_refuse(out, KL_CHANGED, NULL);
     }
     return st;
@@ -284,6 +284,7 @@ enum kl_status kl_apply_object_set(struct kl_txn *txn, const Kluis__Log__Command
     const Kluis__Log__ObjectSet *op = cmd->object_set;
     Kluis__Store__ObjectRecord fresh = KLUIS__STORE__OBJECT_RECORD__INIT;
     Kluis__Store__ObjectRecord *object;
+    Kluis__Store__ItemRecord *request = NULL;
     struct kl_target t;
     const char *field = check_set(op, kl_log_level(txn));
     enum kl_status st;
@@ -302,13 +303,19 @@ enum kl_status kl_apply_object_set(struct kl_txn *txn, const Kluis__Log__Command
     *object = fresh;
     st = plan_set(txn, op, &t, object, out);
     if (st == KL_OK && out->status == KL_OK) {
-        st = check_item(txn, op, &t, out);
+        st = check_item(txn, op, &t, &request, out);
     }
     if (st == KL_OK && out->status == KL_OK && op->signer != NULL) {
         st = check_signer(txn, op->signer, &t, out);
     }
     if (st == KL_OK && out->status == KL_OK && op->signer_crls != NULL) {
         st = kl_guard_check_item(txn, t.vault, op->signer_crls, out);
+    }
+    if (st == KL_OK && out->status == KL_OK && op->key_fingerprint != 0) {
+        st = kl_guard_check_key(txn, t.vault, op->key_fingerprint, out);
+    }
+    if (st == KL_OK && out->status == KL_OK && op->supersedes_item) {
+        st = kl_pending_keep_key(txn, op->vault, request, NULL, out);
     }
     if (st != KL_OK || out->status != KL_OK) {
         return st;

@@ -505,7 +505,7 @@ static enum kl_status make_signed(struct kl_call *call, void *arg,
     out->lifetime = s->requested == NULL ? NULL : &s->requested->lifetime.policy;
     out->policy_ms =
         s->requested == NULL && object != NULL ? object->certificate->updated_ms : s->own_ms;
-    return KL_OK;
+    return reuses_key(policy, s->current) ? kl_crl_guard_key(call, out) : KL_OK;
 }
 
 /* Plans a version that kluis signs, and wipes the key of the CA before the proposal. */
@@ -652,6 +652,11 @@ static enum kl_status make_imported(struct kl_call *call, void *arg,
                      : st;
     st = st == KL_OK ? kl_certificate_limit_key(call, &i->requested->policy, object, &i->version)
                      : st;
+    if (st == KL_OK) {
+        st = kl_crl_admit_key(call, vault, object, out, "file",
+                              "the key in this file was revoked as compromised; import a "
+                              "certificate with another key");
+    }
     kl_version_set_tags(out, req->n_tags, req->tags);
     out->certificate = &i->requested->policy;
     out->lifetime = &i->requested->lifetime.policy;

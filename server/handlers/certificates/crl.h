@@ -8,6 +8,7 @@
 
 #include "server/crypto/x509/crl.h"
 #include "server/handlers/keys/lifetimes.h"
+#include "server/handlers/objects/objects.h"
 
 enum { KL_CRL_URL_SIZE = 512, KL_SERIAL_TEXT_SIZE = 2 * KL_SERIAL_LEN + 1 };
 
@@ -21,6 +22,17 @@ KL_MUST_USE enum kl_status kl_crl_key_is_compromised(struct kl_call *call,
                                                      const Kluis__Store__ObjectRecord *object,
                                                      const Kluis__Store__VersionMeta *version,
                                                      bool *yes);
+
+/* Lets apply refuse a filled version if its key is revoked as compromised in the meantime. Does
+ * nothing below feature level 20. */
+KL_MUST_USE enum kl_status kl_crl_guard_key(struct kl_call *call, struct kl_version_new *version);
+/* Refuses a filled version with that field and explanation if its key is compromised, and guards it
+ * otherwise. */
+KL_MUST_USE enum kl_status kl_crl_admit_key(struct kl_call *call,
+                                            const Kluis__Store__VaultRecord *vault,
+                                            const Kluis__Store__ObjectRecord *object,
+                                            struct kl_version_new *version, const char *field,
+                                            const char *explanation);
 
 /* Writes the distribution point for the certificates that one version of an authority signs.
  * `certificate` is that version in DER. `url` becomes "" if the node knows no address at which it

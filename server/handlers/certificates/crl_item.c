@@ -225,6 +225,26 @@ struct kl_revoked *kl_crls_find(const struct kl_crls *a, const uint8_t serial[KL
     return find_among(a, a->revoked_n, serial);
 }
 
+bool kl_crls_add(struct kl_crls *a, struct kl_revoked *revoked, bool *news)
+{
+    struct kl_revoked *entry = kl_crls_find(a, revoked->entry.serial);
+
+    if (entry == NULL && a->revoked_n >= KL_CRL_ENTRIES_MAX) {
+        return false;
+    }
+    *news = entry == NULL || (revoked->entry.reason == KL_CRL_KEY_COMPROMISE &&
+                              entry->entry.reason != KL_CRL_KEY_COMPROMISE);
+    if (entry == NULL) {
+        entry = &a->revoked[a->revoked_n++];
+        *entry = *revoked;
+        entry->entry.revoked_s = kl_crls_date_s(a);
+    } else if (*news) {
+        entry->entry.reason = KL_CRL_KEY_COMPROMISE;
+    }
+    *revoked = *entry;
+    return true;
+}
+
 bool kl_crls_add_compromised(struct kl_crls *a, uint64_t fingerprint)
 {
     for (size_t i = 0; i < a->compromised_n; i++) {
@@ -287,7 +307,7 @@ enum kl_status kl_crls_merge(struct kl_crls *a)
 {
     const Kluis__Item__Crls *crls = kl_crls_stored(a);
     enum kl_status st;
-    size_t n = crls->n_inherited;
+    size_t n = crls->n_inherited + a->room;
 
     for (size_t i = 0; i < crls->n_lists; i++) {
         n += crls->lists[i]->n_expires_s;
@@ -445,12 +465,11 @@ static enum kl_status pack_item(const struct kl_crls *a, struct kl_buf *value)
     return st;
 }
 
+/* `op` has only its events so far. */
 static enum kl_status propose(const struct kl_crls *a, struct kl_bytes value, bool own,
-                              Kluis__Store__EventRecord *event, kl_then_fn then,
-                              struct kl_plan *plan)
+                              Kluis__Log__ItemsChange op, kl_then_fn then, struct kl_plan *plan)
 {
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
-    Kluis__Log__ItemsChange op = KLUIS__LOG__ITEMS_CHANGE__INIT;
     Kluis__Log__ItemsChange__Change change = KLUIS__LOG__ITEMS_CHANGE__CHANGE__INIT;
     Kluis__Log__ItemsChange__Change *changes[] = {&change};
     Kluis__Store__ItemRecord record = KLUIS__STORE__ITEM_RECORD__INIT;
@@ -469,7 +488,6 @@ static enum kl_status propose(const struct kl_crls *a, struct kl_bytes value, bo
     op.vault_id = a->item.vault->vault_id;
     op.changes = changes;
     op.n_changes = 1;
-    op.event = event;
     command.op_case = KLUIS__LOG__COMMAND__OP_ITEMS_CHANGE;
     command.items_change = &op;
     return st == KL_OK ? kl_plan_propose(a->call, &command, own, then, plan) : st;
@@ -478,11 +496,14 @@ static enum kl_status propose(const struct kl_crls *a, struct kl_bytes value, bo
 enum kl_status kl_crls_plan_step(const struct kl_crls *a, struct kl_bytes value, kl_then_fn then,
                                  struct kl_plan *plan)
 {
-    return propose(a, value, true, NULL, then, plan);
+    const Kluis__Log__ItemsChange op = KLUIS__LOG__ITEMS_CHANGE__INIT;
+
+    return propose(a, value, true, op, then, plan);
 }
 
-enum kl_status kl_crls_plan(struct kl_crls *a, Kluis__Store__EventRecord *event, kl_then_fn then,
-                            struct kl_plan *plan)
+static enum kl_status sign_and_propose(const struct kl_crls *a, bool own,
+                                       const Kluis__Log__ItemsChange *op, kl_then_fn then,
+                                       struct kl_plan *plan)
 {
     struct kl_buf value = KL_BUF(KL_RECORD_MAX - RECORD_OVERHEAD);
     enum kl_status st = pack_item(a, &value);
@@ -492,7 +513,26 @@ enum kl_status kl_crls_plan(struct kl_crls *a, Kluis__Store__EventRecord *event,
                            "the revocation lists of this certificate authority exceed 256 KiB; "
                            "create an authority with another name");
     }
-    st = st == KL_OK ? propose(a, kl_buf_bytes(&value), false, event, then, plan) : st;
+    st = st == KL_OK ? propose(a, kl_buf_bytes(&value), own, *op, then, plan) : st;
     kl_buf_wipe(&value);
     return st;
+}
+
+enum kl_status kl_crls_plan(struct kl_crls *a, Kluis__Store__EventRecord *event, kl_then_fn then,
+                            struct kl_plan *plan)
+{
+    Kluis__Log__ItemsChange op = KLUIS__LOG__ITEMS_CHANGE__INIT;
+
+    op.event = event;
+    return sign_and_propose(a, false, &op, then, plan);
+}
+
+enum kl_status kl_crls_plan_several(struct kl_crls *a, size_t n, Kluis__Store__EventRecord **events,
+                                    bool own, struct kl_plan *plan)
+{
+    Kluis__Log__ItemsChange op = KLUIS__LOG__ITEMS_CHANGE__INIT;
+
+    op.same_key_events = events;
+    op.n_same_key_events = n;
+    return sign_and_propose(a, own, &op, kl_item_step_done, plan);
 }

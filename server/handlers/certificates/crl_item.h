@@ -24,11 +24,12 @@ struct kl_revoked {
     uint32_t lists;     /* Bit i is set if the list of keys[i] has the entry. */
 };
 
-/* Set the first two members and zero the others. The records and arrays are in the call's arena.
+/* Set `call` and `name`, and zero the others. The records and arrays are in the call's arena.
  * They can be large, so a handler rewinds the arena before it waits for a proposal. */
 struct kl_crls {
     struct kl_call *call;
     const char *name;
+    size_t room; /* Optional: how many further entries kl_crls_merge() makes room for. */
 
     /* kl_crls_read() sets these. */
     struct kl_item item;
@@ -63,6 +64,11 @@ KL_MUST_USE enum kl_status kl_crls_merge(struct kl_crls *a);
  * item has changed. The list of a key that is gone is dropped. `event` may be NULL. */
 KL_MUST_USE enum kl_status kl_crls_plan(struct kl_crls *a, Kluis__Store__EventRecord *event,
                                         kl_then_fn then, struct kl_plan *plan);
+/* Works like kl_crls_plan(), with an event for each of n versions. The call is then planned again.
+ * `own` makes it an intermediate step without the request id. */
+KL_MUST_USE enum kl_status kl_crls_plan_several(struct kl_crls *a, size_t n,
+                                                Kluis__Store__EventRecord **events, bool own,
+                                                struct kl_plan *plan);
 /* Plans to replace the item with a packed value, as an intermediate step without the request id. */
 KL_MUST_USE enum kl_status kl_crls_plan_step(const struct kl_crls *a, struct kl_bytes value,
                                              kl_then_fn then, struct kl_plan *plan);
@@ -86,6 +92,10 @@ KL_MUST_USE enum kl_status kl_crls_inherited(const Kluis__Item__Crls__Entry *fro
 
 /* Returns the merged entry with that serial number, or NULL. */
 struct kl_revoked *kl_crls_find(const struct kl_crls *a, const uint8_t serial[KL_SERIAL_LEN]);
+/* Adds a revocation to the merged entries, and replaces *revoked with the result. An existing entry
+ * keeps its date, and its reason unless the key is now known to be compromised. Sets *news if the
+ * entry or its reason is new. Returns false if the authority has reached its limit. */
+bool kl_crls_add(struct kl_crls *a, struct kl_revoked *revoked, bool *news);
 /* Adds a fingerprint to a->compromised, and returns false if it was there already. */
 bool kl_crls_add_compromised(struct kl_crls *a, uint64_t fingerprint);
 /* Returns the value of kl_revoked.lists for an entry that is in every list. */

@@ -601,6 +601,31 @@ static enum kl_status delete_completed(struct kl_call *call, struct kl_plan *pla
     return st == KL_OK ? kl_plan_propose(call, &command, false, kl_item_done, plan) : st;
 }
 
+/* Tells the caller where the request stays, unless apply will drop it (core/apply/pending.h). */
+static enum kl_status name_kept_request(struct kl_call *call, const struct kl_item *item)
+{
+    const Kluis__Item__CertificateRequest *value = (const void *)item->value;
+    Kluis__V1__CertificateDeleteRequestResponse *r = kl_response(call);
+    char name[KL_OBJECT_NAME_MAX + 1], text[KL_OBJECT_NAME_MAX + 128];
+    struct kl_object_records now;
+    uint32_t level = KL_LEVEL_1;
+    enum kl_status st = kl_call_level(call, &level);
+
+    if (st != KL_OK || level < KL_LEVEL_20 || value->key == NULL) {
+        return st;
+    }
+    st = kl_certificate_read_current(call, &now);
+    if (st != KL_OK || (now.version != NULL && now.version->meta->key != NULL &&
+                        kl_key_part_eq(now.version->meta->key, value->key))) {
+        return st;
+    }
+    kl_core_kept_request_name(item->record, name);
+    (void)snprintf(text, sizeof text,
+                   "The request and its key can be recovered as the deleted certificate %s.", name);
+    r->request->status_details = kl_arena_text(call->arena, text);
+    return KL_OK;
+}
+
 enum kl_status kl_plan_certificate_delete_request(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__CertificateDeleteRequestRequest *req = (const void *)call->request;
@@ -614,6 +639,9 @@ enum kl_status kl_plan_certificate_delete_request(struct kl_call *call, struct k
                                     : none_waits(call);
     } else if (st == KL_OK) {
         st = answer_item(call, &item);
+        if (st == KL_OK) {
+            st = name_kept_request(call, &item);
+        }
         st = st == KL_OK ? kl_item_delete(call, &item, kl_item_done, plan) : st;
     }
     return st;
@@ -651,23 +679,6 @@ static enum kl_status read_chain(struct kl_call *call, const struct kl_item *ite
     return kl_call_flaw(call, st, &flaw);
 }
 
-/* A request may have reused a key that was revoked later. */
-static enum kl_status check_not_compromised(struct kl_call *call,
-                                            const Kluis__Store__VaultRecord *vault,
-                                            const Kluis__Store__ObjectRecord *object,
-                                            const Kluis__Store__VersionMeta *merged)
-{
-    bool compromised = false;
-    const enum kl_status st = kl_crl_key_is_compromised(call, vault, object, merged, &compromised);
-
-    return st == KL_OK && compromised
-               ? kl_call_field(
-                     call, KL_NOT_ALLOWED, "name",
-                     "the key of this signing request was revoked as compromised; have "
-                     "the signed certificate revoked, delete the request and create another")
-               : st;
-}
-
 static enum kl_status make_merged(struct kl_call *call, void *arg,
                                   const Kluis__Store__VaultRecord *vault,
                                   const Kluis__Store__ObjectRecord *object,
@@ -693,7 +704,13 @@ static enum kl_status make_merged(struct kl_call *call, void *arg,
                                    value->certificate->content_type, out)
              : st;
     st = st == KL_OK ? kl_certificate_limit_key(call, value->certificate, object, &m->version) : st;
-    st = st == KL_OK ? check_not_compromised(call, vault, object, &out->meta) : st;
+    if (st == KL_OK) {
+        /* A request may have reused a key that was revoked later. */
+        st = kl_crl_admit_key(call, vault, object, out, "name",
+                              "the key of this signing request was revoked as compromised; have "
+                              "the signed certificate revoked, delete the request and create "
+                              "another");
+    }
     if (req->n_tags != 0) {
         kl_version_set_tags(out, req->n_tags, req->tags);
     } else {

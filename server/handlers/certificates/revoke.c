@@ -4,6 +4,7 @@
 #include "server/core/records/events.h"
 #include "server/handlers/certificates/authority.h"
 #include "server/handlers/certificates/crl_item.h"
+#include "server/handlers/certificates/same_key.h"
 
 #include <ctype.h>
 #include <stdio.h>
@@ -14,40 +15,6 @@ void kl_serial_text(const uint8_t serial[KL_SERIAL_LEN], char out[KL_SERIAL_TEXT
     for (char *c = out; *c != '\0'; c++) {
         *c = (char)toupper((unsigned char)*c);
     }
-}
-
-/* ---- the versions that share a key ---- */
-
-/* A search for the versions of a certificate that have one key. */
-struct sharing {
-    const Kluis__Store__KeyPart *key;
-    /* Decides whether a version with that key and this serial number counts. */
-    bool (*counts)(const void *arg, const Kluis__Store__VersionRecord *version,
-                   const uint8_t serial[KL_SERIAL_LEN]);
-    const void *arg;
-    uint32_t n;
-    enum kl_status st;
-};
-
-static bool visit_sharing(void *arg, const Kluis__Store__VersionRecord *version)
-{
-    struct sharing *s = arg;
-    uint8_t serial[KL_SERIAL_LEN];
-    uint64_t fingerprint;
-
-    if (version->meta->key != NULL && kl_key_part_eq(version->meta->key, s->key)) {
-        s->st = kl_crl_identify(kl_pb_view(version->meta->certificate), serial, &fingerprint);
-        s->n += s->st == KL_OK && s->counts(s->arg, version, serial);
-    }
-    return s->st == KL_OK;
-}
-
-static enum kl_status count_sharing(struct kl_call *call, const Kluis__Store__ObjectRecord *object,
-                                    struct sharing *s)
-{
-    const enum kl_status st = kl_ca_each_version(call, object, visit_sharing, s);
-
-    return st == KL_OK ? s->st : st;
 }
 
 /* ---- compromised keys ---- */
@@ -65,25 +32,26 @@ struct search {
     enum kl_status st;
 };
 
-static bool is_listed(const void *arg, const Kluis__Store__VersionRecord *version,
-                      const uint8_t serial[KL_SERIAL_LEN])
+static bool visit_sharing(void *arg, const Kluis__Store__VersionRecord *version)
 {
-    const struct search *s = arg;
+    struct search *s = arg;
+    uint8_t serial[KL_SERIAL_LEN];
+    uint64_t fingerprint;
 
-    (void)version;
-    for (size_t i = 0; i < s->entries_n; i++) {
-        if (memcmp(s->entries[i].serial, serial, KL_SERIAL_LEN) == 0) {
-            return true;
-        }
+    if (version->meta->key == NULL || !kl_key_part_eq(version->meta->key, s->key)) {
+        return true;
     }
-    return false;
+    s->st = kl_crl_identify(kl_pb_view(version->meta->certificate), serial, &fingerprint);
+    for (size_t i = 0; s->st == KL_OK && !s->found && i < s->entries_n; i++) {
+        s->found = memcmp(s->entries[i].serial, serial, KL_SERIAL_LEN) == 0;
+    }
+    return s->st == KL_OK && !s->found;
 }
 
 /* Looks for a compromised version with the key in one list. This finds the revocations for which no
  * fingerprint is known, because an earlier release made them or the serial number. */
 static enum kl_status search_list(struct search *s, const Kluis__Item__Crls__List *list)
 {
-    struct sharing sharing = {.key = s->key, .counts = is_listed, .arg = s};
     enum kl_status st = kl_crls_entries(s->call->arena, list, &s->entries);
 
     s->entries_n = 0;
@@ -93,10 +61,9 @@ static enum kl_status search_list(struct search *s, const Kluis__Item__Crls__Lis
         }
     }
     st = st == KL_OK && s->entries_n != 0 && s->object != NULL
-             ? count_sharing(s->call, s->object, &sharing)
+             ? kl_ca_each_version(s->call, s->object, visit_sharing, s)
              : st;
-    s->found = sharing.n != 0;
-    return st;
+    return st == KL_OK ? s->st : st;
 }
 
 static bool search_item(void *arg, const Kluis__Store__ItemRecord *item)
@@ -134,6 +101,35 @@ enum kl_status kl_crl_key_is_compromised(struct kl_call *call,
     return st == KL_OK ? s.st : st;
 }
 
+enum kl_status kl_crl_guard_key(struct kl_call *call, struct kl_version_new *version)
+{
+    uint8_t serial[KL_SERIAL_LEN];
+    uint32_t level = KL_LEVEL_1;
+    const enum kl_status st = kl_call_level(call, &level);
+
+    if (st != KL_OK || level < KL_LEVEL_20) {
+        return st;
+    }
+    return kl_crl_identify(kl_pb_view(version->meta.certificate), serial,
+                           &version->key_fingerprint);
+}
+
+enum kl_status kl_crl_admit_key(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
+                                const Kluis__Store__ObjectRecord *object,
+                                struct kl_version_new *version, const char *field,
+                                const char *explanation)
+{
+    bool compromised = false;
+    const enum kl_status st =
+        kl_crl_key_is_compromised(call, vault, object, &version->meta, &compromised);
+
+    if (st != KL_OK) {
+        return st;
+    }
+    return compromised ? kl_call_field(call, KL_NOT_ALLOWED, field, explanation)
+                       : kl_crl_guard_key(call, version);
+}
+
 /* ---- Revoke ---- */
 
 struct revocation {
@@ -143,6 +139,7 @@ struct revocation {
     /* The certificate and its version; NULL if the request gives a serial number. */
     Kluis__Store__ObjectRecord *object;
     Kluis__Store__VersionRecord *version;
+    struct kl_same_key same_key;
     Kluis__V1__CertificateRevokeResponse *response;
     char serial[KL_SERIAL_TEXT_SIZE];
 };
@@ -260,40 +257,15 @@ static enum kl_status choose_by_serial(struct kl_call *call, struct revocation *
                                "all certificates that it signed");
 }
 
-/* Adds the revocation to the merged entries, and replaces r->revoked with the result. An existing
- * entry keeps its date, and its reason unless the key is now known to be compromised. Sets *news if
- * the entry or its reason is new. */
 static enum kl_status add_entry(struct kl_call *call, struct revocation *r, bool *news)
 {
-    struct kl_crls *a = &r->crls;
-    struct kl_revoked *entry = kl_crls_find(a, r->revoked.entry.serial);
-
-    *news = entry == NULL || (r->revoked.entry.reason == KL_CRL_KEY_COMPROMISE &&
-                              entry->entry.reason != KL_CRL_KEY_COMPROMISE);
-    if (entry == NULL && a->revoked_n >= KL_CRL_ENTRIES_MAX) {
-        return kl_object_refuse(call, KL_TOO_LARGE, "name",
-                                "limit of %d revocations reached for this certificate authority; "
-                                "wait until revoked certificates expire, or replace the authority",
-                                KL_CRL_ENTRIES_MAX);
-    }
-    if (entry == NULL) {
-        entry = &a->revoked[a->revoked_n++];
-        *entry = r->revoked;
-        entry->entry.revoked_s = kl_crls_date_s(a);
-    } else if (*news) {
-        entry->entry.reason = KL_CRL_KEY_COMPROMISE;
-    }
-    r->revoked = *entry;
-    return KL_OK;
-}
-
-static bool is_still_valid(const void *arg, const Kluis__Store__VersionRecord *version,
-                           const uint8_t serial[KL_SERIAL_LEN])
-{
-    const struct kl_crls *a = arg;
-
-    return version->meta->attributes->expires_s >= kl_call_earlier_ms(a->call) / 1000 &&
-           kl_crls_find(a, serial) == NULL;
+    return kl_crls_add(&r->crls, &r->revoked, news)
+               ? KL_OK
+               : kl_object_refuse(
+                     call, KL_TOO_LARGE, "name",
+                     "limit of %d revocations reached for this certificate authority; "
+                     "wait until revoked certificates expire, or replace the authority",
+                     KL_CRL_ENTRIES_MAX);
 }
 
 static bool knows_signer(const struct kl_crls *a, const uint8_t serial[KL_SERIAL_LEN])
@@ -360,25 +332,17 @@ static enum kl_status stored_without_list(struct kl_call *call, enum kl_status s
 }
 
 /* Fills in the log message and the numbers of the response. */
-static enum kl_status describe_revocation(struct kl_call *call, struct revocation *r)
+static void describe_revocation(struct kl_call *call, struct revocation *r)
 {
     const struct kl_crl_entry *entry = &r->revoked.entry;
-    struct sharing sharing = {.counts = is_still_valid, .arg = &r->crls};
-    enum kl_status st = KL_OK;
 
-    if (r->version != NULL && entry->reason == KL_CRL_KEY_COMPROMISE) {
-        sharing.key = r->version->meta->key;
-        st = count_sharing(call, r->object, &sharing);
-    }
     kl_serial_text(entry->serial, r->serial);
     (void)snprintf(call->note, sizeof call->note,
                    "a certificate is being revoked vault=%s authority=%s serial=%s reason=%s",
                    r->crls.item.vault->name, r->crls.name, r->serial,
                    kl_crl_reason_name(entry->reason));
     r->response->revoked_s = entry->revoked_s;
-    r->response->same_key_versions = sharing.n;
     r->response->unknown_signer = r->version == NULL && !knows_signer(&r->crls, entry->serial);
-    return st;
 }
 
 static Kluis__Store__EventRecord event_of(const struct kl_call *call, const struct revocation *r)
@@ -399,30 +363,68 @@ static Kluis__Store__EventRecord event_of(const struct kl_call *call, const stru
     return event;
 }
 
+/* Plans to store the entry, unless every list has it and nothing else is new. */
+static enum kl_status plan_lists(struct revocation *r, bool news, kl_then_fn then,
+                                 struct kl_plan *plan)
+{
+    Kluis__Store__EventRecord event = event_of(r->crls.call, r);
+    const bool new_key = r->revoked.entry.reason == KL_CRL_KEY_COMPROMISE &&
+                         kl_crls_add_compromised(&r->crls, r->fingerprint);
+    uint32_t level = KL_LEVEL_1;
+    const enum kl_status st = kl_call_level(r->crls.call, &level);
+
+    if (st != KL_OK || (!news && !new_key && r->revoked.lists == kl_crls_all_lists(&r->crls))) {
+        return st;
+    }
+    return kl_crls_plan(&r->crls, news && level >= KL_LEVEL_17 ? &event : NULL, then, plan);
+}
+
+/*
+ * Plans the next step of a revocation for keyCompromise. The first step stores the entry and the
+ * key's fingerprint, after which the key gets no further certificate. Each later step reads the
+ * vault again, so it also finds a version that was stored while the first step was in progress.
+ */
+static enum kl_status plan_compromise(struct kl_call *call, struct revocation *r, bool news,
+                                      struct kl_plan *plan)
+{
+    struct kl_buf stored = KL_BUF(KL_RECORD_MAX);
+    enum kl_status st = kl_result_stored(call, &stored);
+
+    r->same_key.vault = r->crls.item.vault;
+    r->same_key.serial = r->revoked.entry.serial;
+    r->same_key.key = r->version == NULL ? NULL : r->version->meta->key;
+    r->same_key.follows = st == KL_OK;
+    if (st == KL_OK) {
+        st = kl_result_status(call, KL_OK, kl_buf_bytes(&stored));
+    } else if (st == KL_NOT_FOUND) {
+        st = plan_lists(r, news, kl_item_step_done, plan);
+    }
+    kl_buf_wipe(&stored);
+    if (st != KL_OK || plan->step != KL_STEP_REPLY) {
+        return st;
+    }
+    return kl_same_key_revoke(call, &r->same_key, plan);
+}
+
 static enum kl_status plan_entry(struct kl_call *call, struct revocation *r, struct kl_plan *plan)
 {
-    Kluis__Store__EventRecord event = event_of(call, r);
-    uint32_t level = KL_LEVEL_1;
     bool news = false, no_list = false;
-    enum kl_status st = kl_call_level(call, &level);
+    enum kl_status st = add_entry(call, r, &news);
 
-    st = st == KL_OK ? add_entry(call, r, &news) : st;
-    st = st == KL_OK ? describe_revocation(call, r) : st;
-    /* If no version was purged, an unknown signer may be a release before feature level 17. */
-    st = st == KL_OK && r->response->unknown_signer ? has_lost_version(&r->crls, &no_list) : st;
-    plan->step = KL_STEP_REPLY;
-    if (st == KL_OK) {
-        const bool new_key = r->revoked.entry.reason == KL_CRL_KEY_COMPROMISE &&
-                             kl_crls_add_compromised(&r->crls, r->fingerprint);
-
-        if (news || new_key || r->revoked.lists != kl_crls_all_lists(&r->crls)) {
-            st = kl_crls_plan(&r->crls, news && level >= KL_LEVEL_17 ? &event : NULL,
-                              no_list ? stored_without_list : kl_item_done, plan);
-        } else if (no_list) {
-            st = report_no_list(call);
-        }
+    if (st != KL_OK) {
+        return st;
     }
-    return st;
+    describe_revocation(call, r);
+    /* If no version was purged, an unknown signer may be a release before feature level 17. */
+    st = r->response->unknown_signer ? has_lost_version(&r->crls, &no_list) : KL_OK;
+    if (st != KL_OK) {
+        return st;
+    }
+    plan->step = KL_STEP_REPLY;
+    st = r->revoked.entry.reason == KL_CRL_KEY_COMPROMISE
+             ? plan_compromise(call, r, news, plan)
+             : plan_lists(r, news, no_list ? stored_without_list : kl_item_done, plan);
+    return st == KL_OK && plan->step == KL_STEP_REPLY && no_list ? report_no_list(call) : st;
 }
 
 enum kl_status kl_plan_certificate_revoke(struct kl_call *call, struct kl_plan *plan)
@@ -451,6 +453,9 @@ enum kl_status kl_plan_certificate_revoke(struct kl_call *call, struct kl_plan *
     if (r.serial[0] != '\0') {
         r.response->serial = kl_arena_text(call->arena, r.serial);
         r.response->reason = kl_arena_text(call->arena, kl_crl_reason_name(r.revoked.entry.reason));
+        r.response->same_key_revoked = r.same_key.revoked;
+        r.response->same_key_versions = r.same_key.valid;
+        r.response->same_key_details = kl_arena_text(call->arena, r.same_key.details);
     }
     return st;
 }

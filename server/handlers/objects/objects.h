@@ -160,6 +160,7 @@ struct kl_version_new {
     uint64_t policy_ms;
     Kluis__Log__ObjectSet__Signer *signer;
     Kluis__Log__Guard__Item *signer_crls;
+    uint64_t key_fingerprint;
     bool supersedes_item;
 };
 /* Gives a new version the tags of a request, which must have passed kl_field_tags(). */

@@ -275,6 +275,7 @@ static enum kl_status propose_set(struct kl_call *call, const struct kl_version_
     op.policy_ms = made->policy_ms;
     op.signer = made->signer;
     op.signer_crls = made->signer_crls;
+    op.key_fingerprint = made->key_fingerprint;
     op.supersedes_item = made->supersedes_item;
     command.op_case = KLUIS__LOG__COMMAND__OP_OBJECT_SET;
     command.object_set = &op;

@@ -175,17 +175,26 @@ def the_distribution_point_follows_the_leader(pki):
     assert point("plain") == f"http://127.0.0.1:{pki.ports[1]['metrics']}/crl/pki/root/{key}", point("plain")
 
 
-def revoking_needs_the_permission_on_the_ca(pki):
-    principal = pki.kluis("principal create --name officer")
-    Path("officer").touch(0o600)
-    Path("officer").write_text(principal["password"])
-    env = {name: value for name, value in pki.env.items() if name != "KLUIS_TOKEN_FILE"}
-    env.update(KLUIS_CLIENT_ID=principal["appId"], KLUIS_CLIENT_SECRET_FILE="officer")
+def officer(pki, name):
+    """Returns the environment of a new principal, and a function that gives it a role on one certificate."""
+    def grant(certificate):
+        pki.kluis(f"role assignment create --assignee {principal['appId']}", "--role", "Key Vault Certificates Officer",
+                  "--scope", f"{vault}/certificates/{certificate}")
+
+    principal = pki.kluis(f"principal create --name {name}")
+    Path(name).touch(0o600)
+    Path(name).write_text(principal["password"])
+    env = {key: value for key, value in pki.env.items() if key != "KLUIS_TOKEN_FILE"}
+    env.update(KLUIS_CLIENT_ID=principal["appId"], KLUIS_CLIENT_SECRET_FILE=name)
     vault = pki.kluis("vault show --name pki")["id"]
-    grant = (f"role assignment create --assignee {principal['appId']}", "--role", "Key Vault Certificates Officer")
-    pki.kluis(*grant, "--scope", f"{vault}/certificates/secure")
+    return env, grant
+
+
+def revoking_needs_the_permission_on_the_ca(pki):
+    env, grant = officer(pki, "officer")
+    grant("secure")
     assert "certificates/update" in pki.refusal("--ca", "root", "--name", "secure", env=env)[1]
-    pki.kluis(*grant, "--scope", f"{vault}/certificates/root")
+    grant("root")
     pki.kluis("certificate revoke --vault-name pki --ca root --name secure", env=env)
     assert pki.verdict("secure") == "certificate revoked"
 
@@ -278,15 +287,48 @@ def doubtful_revocations_get_a_warning(pki):
         assert done.returncode == 0, done
         return done.stderr
 
-    policy = json.dumps(dict(LEAF, keyProperties={"keyType": "EC", "reuseKey": True}))
-    serial = pki.issue("shared")
-    for _ in range(2):
-        pki.kluis("certificate create --vault-name pki --name shared --policy", policy)
+    serial = pki.issue("doubtful")
     assert warning(f"--ca root --serial {serial}") == ""
-    assert "still valid (1 in all)" in warning("--ca root --name shared --reason keyCompromise")
     # The first bytes after the random part identify the CA's key.
     foreign = f"{serial[:18]}{int(serial[18:22], 16) ^ 1:04X}{serial[22:]}"
     assert "may have no effect" in warning(f"--ca root --serial {foreign}")
+
+
+def a_compromised_key_loses_all_certificates(pki):
+    """Its versions belong to two certificates and two CAs, and are purged, deleted or live."""
+    def certificate(command, *words):
+        return pki.kluis(f"certificate {command}", *words, "--vault-name", "pki")
+
+    def renew(name, file):
+        certificate(f"create --name {name} --policy", policy)
+        pki.download(name, f"{file}.crt")
+        return certificate(f"show --name {name}")["version"]
+
+    policy = json.dumps(dict(LEAF, keyProperties={"keyType": "EC", "reuseKey": True}))
+    pki.kluis("vault update --name pki --enable-version-deletion")
+    pki.issue("bystander")
+    purged, deleted = renew("shared", "purged"), renew("shared", "deleted")
+    renew("shared", "current")
+    pki.kluis("secret download --vault-name pki --name shared --file shared.secret")
+    certificate("import --name copy --file shared.secret")
+    certificate("create --name other --policy", json.dumps(CA).replace("CN=", "CN=Other "))
+    certificate("issuer update --issuer-name internal --ca other")
+    elsewhere = renew("copy", "elsewhere")
+    certificate("issuer update --issuer-name internal --ca root")
+    certificate("delete --name copy")
+    for action, version in ("delete", deleted), ("delete", purged), ("purge", purged):
+        certificate(f"version {action} --name shared --version {version}")
+
+    options = f"--serial {pki.serial('purged')} --reason keyCompromise"
+    env, grant = officer(pki, "root-officer")
+    grant("root")
+    code, said = pki.refusal("--ca", "root", *options.split(), env=env)
+    assert code == 10 and f"(1 in all): copy/{elsewhere} (you may not update its CA)" in said, said
+    assert [pki.verdict(file) for file in ("purged", "deleted", "current")] == ["certificate revoked"] * 3
+    assert pki.verdict("bystander") == "OK" and serials(pki.crl("/crl/pki/other.crl")) == []
+    pki.revoke(options)
+    assert serials(pki.crl("/crl/pki/other.crl")) == [pki.serial("elsewhere")]
+    assert elsewhere in json.dumps([e for e in pki.kluis("events --vault-name pki") if e["type"] == "Kluis.CertificateRevoked"])
 
 
 def a_revocation_without_a_list_fails(pki):
@@ -359,7 +401,8 @@ def main():
         for case in (the_distribution_point_follows_the_leader, revoking_needs_the_permission_on_the_ca,
                      each_key_has_its_own_list, no_revocation_is_lost, revocations_outlive_moves_and_restores,
                      the_limits_hold) if long else (
-                doubtful_revocations_get_a_warning, a_revocation_without_a_list_fails, many_keys_have_all_entries):
+                doubtful_revocations_get_a_warning, a_compromised_key_loses_all_certificates,
+                a_revocation_without_a_list_fails, many_keys_have_all_entries):
             case(pki)
             print(f"ok: {case.__name__}", flush=True)
         programs = pki.kluisd_path, pki.kluis_path

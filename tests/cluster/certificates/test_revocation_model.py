@@ -100,10 +100,24 @@ class Model:
     def send_revocation(self, leaf, options, reason):
         """Returns the entry, or None if it was stored for a key that the CA no longer has."""
         done = self.pki.attempt(f"certificate revoke --vault-name pki --ca root {options} --reason {reason} -o json")
-        if done.returncode == 0:
+        if reason == "keyCompromise" or (leaf.serial, "keyCompromise") in self.vault.revoked:
+            left = self.revoke_same_key(leaf)
+            assert done.returncode == 10 or not left or "the entry is stored" in done.stderr, done
+            assert done.returncode != 10 or left, done
+        if done.returncode in (0, 10):
             return json.loads(done.stdout)
         assert leaf.signer not in self.vault.cas.values() and "the entry is stored" in done.stderr, done
         return None
+
+    def revoke_same_key(self, leaf):
+        """Notes the other stored versions with the leaf's key, and returns those whose CA version is gone."""
+        others = {other for versions in self.vault.leaves.values() for other in versions.values()
+                  if other.key == leaf.key and other != leaf}
+        left = {other for other in others if other.signer not in self.vault.cas.values()}
+        for other in others - left:
+            self.revoked[other.serial] = "keyCompromise"
+            self.vault.revoked.add((other.serial, "keyCompromise"))
+        return left
 
     def revoke(self):
         leaf = self.newest = self.rng.choice(self.issued)

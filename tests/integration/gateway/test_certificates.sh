@@ -135,6 +135,7 @@ gives 'false inProgress' '"\(.cancellation_requested) \(.status)"' PATCH $c/cp/p
 gives true .cancellation_requested PATCH $c/cp/pending '{"cancellation_requested":true}'
 refuses '409 Conflict' 'merge or delete that request first' POST $c/cp/create "$unknown"
 gives true .cancellation_requested DELETE $c/cp/pending
+gives '' . DELETE "/deletedcertificates/$(get .status_details | grep -o 'cp-request-[0-9a-f]*')"
 for method in GET DELETE; do
     refuses '404 PendingCertificateNotFound' 'Pending certificate not found: cp' $method $c/cp/pending
 done

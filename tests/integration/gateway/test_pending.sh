@@ -117,3 +117,17 @@ gives application/x-pkcs12 .contentType GET '/secrets/c?outContentType=applicati
 refuses '400 BadParameter' outContentType GET '/secrets/c?outContentType=text/plain'
 gives w .value PUT /secrets/gone '{"value":"w"}'
 gives 'w null' '"\(.value) \(.previousVersion)"' GET '/secrets/gone?outContentType=application/x-pem-file'
+
+# ---- A deleted request keeps its key, also through a rotation of the vault's key.
+kluis vault create --name safe --enable-purge-protection -o none
+vault=safe
+gives inProgress .status POST $c/shop/create "$(policy Unknown)"
+get .csr | base64 -d | openssl x509 -req -inform DER -CA ca.crt -CAkey ca.key -out shop.crt 2>/dev/null
+kept=$(kluis certificate pending delete --vault-name safe --name shop --query statusDetails | grep -o 'shop-request-[0-9a-f]*')
+gives "$kept" "$names" GET /deletedcertificates
+gives "$kept" '.id | split("/")[4]' GET "/deletedcertificates/$kept"
+kluis vault rotate-key --name safe -o none
+kluis certificate recover --vault-name safe --name "$kept" -o none
+kluis certificate pending merge --vault-name safe --name "$kept" --file shop.crt -o none
+kluis secret download --vault-name safe --name "$kept" --file shop.pfx -o none
+is "$(openssl x509 -in shop.crt -noout -pubkey)" openssl pkey -pubout -in <(openssl pkcs12 -in shop.pfx -passin pass: -nodes)

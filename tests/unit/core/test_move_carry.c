@@ -6,6 +6,8 @@
 #include "server/core/records/usage.h"
 #include "tests/unit/core/move_pair.h"
 
+#include "item.pb-c.h"
+
 #define ACTION(name) KL_MOVE_ACTION(name)
 
 enum { WEEK_MS = KL_EVENTS_KEEP_DAYS * DAY_MS, SEEN_MAX = 1024, LONG_MS = 3 * KL_DEADLINE_MAX_MS };
@@ -41,6 +43,50 @@ static void wait_long(struct pair *p, uint64_t ms)
     for (unsigned i = 0; i < 12; i++) {
         pair_wait(p, 0);
     }
+}
+
+/* The command that deletes a signing request also writes a version of an object that it does not
+ * name. */
+TEST(carry, a_request_that_is_deleted_during_the_copy_arrives)
+{
+    Kluis__Item__CertificateRequest request = KLUIS__ITEM__CERTIFICATE_REQUEST__INIT;
+    Kluis__Store__CertificatePolicy policy = KLUIS__STORE__CERTIFICATE_POLICY__INIT;
+    Kluis__Store__KeyPart key = KLUIS__STORE__KEY_PART__INIT;
+    Kluis__Store__ItemRecord item = KLUIS__STORE__ITEM_RECORD__INIT;
+    Kluis__Log__ItemPut put = KLUIS__LOG__ITEM_PUT__INIT;
+    Kluis__Log__ItemDelete drop = KLUIS__LOG__ITEM_DELETE__INIT;
+    Kluis__Log__Command cmd = KLUIS__LOG__COMMAND__INIT;
+    uint8_t value[1024];
+    struct pair p;
+
+    pair_init(&p);
+    request.certificate = &policy;
+    request.key = &key;
+    request.object_id = pb_id(70);
+    request.version_id = pb_id(71);
+    request.sealed = pb_text("ciphertext");
+    request.wrapped_key = set(0)->object_set->wrapped_key;
+    item.kind = drop.kind = KL_ITEM_REQUEST;
+    item.name = drop.name = (char *)(uintptr_t) "web";
+    item.item_id = drop.expected_id = pb_id(72);
+    item.value = (ProtobufCBinaryData){protobuf_c_message_pack(&request.base, value), value};
+    put.vault = drop.vault = (char *)(uintptr_t) "vault";
+    put.vault_id = drop.vault_id = pb_id(VAULT_ID);
+    put.item = &item;
+    cmd.op_case = KLUIS__LOG__COMMAND__OP_ITEM_PUT;
+    cmd.item_put = &put;
+    CHECK_OK(pair_write(&p, &cmd));
+
+    pair_start(&p);
+    run_through(&p, ACTION(FREEZE));
+    pair_wait(&p, KL_MOVE_FREEZE_MS);
+    cmd.op_case = KLUIS__LOG__COMMAND__OP_ITEM_DELETE;
+    cmd.item_delete = &drop;
+    CHECK_OK(pair_write(&p, &cmd));
+    CHECK_EQ(pair_finish(&p), KL_MOVE_FINISHED);
+    CHECK_EQ(world_count(&p.group[1], 'o'), 1);
+    pair_check_same(&p, &p.group[1]);
+    pair_done(&p);
 }
 
 /* ---- the event feed ---- */

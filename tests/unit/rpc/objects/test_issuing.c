@@ -119,7 +119,7 @@ TEST(issuing, compromised_key_is_replaced)
         a = call(f, CERTIFICATES "Revoke", &req.base);
         CHECK_OK(a.st);
         CHECK_STR(((Kluis__V1__CertificateRevokeResponse *)a.response)->reason, "keyCompromise");
-        CHECK_EQ(((Kluis__V1__CertificateRevokeResponse *)a.response)->same_key_versions, 1);
+        CHECK_EQ(((Kluis__V1__CertificateRevokeResponse *)a.response)->same_key_revoked, 2);
         answer_free(&a);
         (void)live(f, 25);
         CHECK(!web_has_key_of(f, stolen));
@@ -180,6 +180,146 @@ TEST(issuing, compromise_before_apply)
     CHECK_OK(delayed_status(&create));
     CHECK(!web_has_key_of(f, stolen));
     X509_free(stolen);
+    fix_free(f);
+}
+
+static bool is_revoked(struct fix *f, const char *ca, X509 *cert)
+{
+    Kluis__V1__CertificateGetCrlRequest req = KLUIS__V1__CERTIFICATE_GET_CRL_REQUEST__INIT;
+    X509_REVOKED *entry = NULL;
+    ProtobufCBinaryData der;
+    const uint8_t *p;
+    struct answer a;
+    X509_CRL *list;
+    bool listed;
+
+    req.vault = TEXT("vault");
+    req.name = TEXT(ca);
+    a = call(f, CERTIFICATES "GetCrl", &req.base);
+    CHECK_OK(a.st);
+    der = ((Kluis__V1__CertificateGetCrlResponse *)a.response)->der;
+    p = der.data;
+    list = d2i_X509_CRL(NULL, &p, (long)der.len);
+    CHECK(list != NULL);
+    listed = X509_CRL_get0_by_cert(list, &entry, cert) == 1;
+    X509_CRL_free(list);
+    answer_free(&a);
+    return listed;
+}
+
+/* Creates the CA "second", and points the issuer at it. */
+static void switch_ca(struct fix *f)
+{
+    Kluis__V1__CertificateCreateRequest ca = KLUIS__V1__CERTIFICATE_CREATE_REQUEST__INIT;
+    Kluis__V1__IssuerSetRequest issuer = KLUIS__V1__ISSUER_SET_REQUEST__INIT;
+    Kluis__V1__CertificatePolicy policy = web_policy();
+    char *names[] = {TEXT("web")};
+
+    policy.subject = TEXT("CN=Second CA");
+    policy.ca = policy.not_exportable = true;
+    ca.vault = issuer.vault = TEXT("vault");
+    ca.name = issuer.ca = TEXT("second");
+    ca.policy = &policy;
+    CHECK_OK(call_status(f, CERTIFICATES "Create", &ca.base));
+    issuer.name = TEXT("internal");
+    issuer.dns_names = names;
+    issuer.n_dns_names = 1;
+    issuer.max_lifetime = TEXT("P30D");
+    CHECK_OK(call_status(f, "/kluis.v1.Issuers/Set", &issuer.base));
+}
+
+/* The key is certified again after its revocation was planned and before that is stored. */
+TEST(issuing, renewal_before_the_compromise_is_applied)
+{
+    Kluis__V1__CertificateRevokeRequest req = revocation_of_web("keyCompromise");
+    struct fix *f = with_reused_key(KL_LEVEL_NEWEST);
+    X509 *stolen = web_certificate(f);
+    struct delayed revoke = delayed_start(f, ADMIN, CERTIFICATES "Revoke", &req.base);
+    X509 *renewed;
+
+    CHECK_OK(web_create(f, NULL));
+    CHECK(web_has_key_of(f, stolen));
+    renewed = web_certificate(f);
+    CHECK_OK(delayed_status(&revoke));
+    CHECK(is_revoked(f, "root", stolen) && is_revoked(f, "root", renewed));
+    X509_free(renewed);
+    X509_free(stolen);
+    fix_free(f);
+}
+
+TEST(issuing, compromise_before_apply_in_another_ca)
+{
+    Kluis__V1__CertificateCreateRequest req = KLUIS__V1__CERTIFICATE_CREATE_REQUEST__INIT;
+    Kluis__V1__CertificateRevokeRequest revocation = revocation_of_web("keyCompromise");
+    struct fix *f = with_reused_key(KL_LEVEL_NEWEST);
+    X509 *stolen = web_certificate(f);
+    struct delayed create;
+
+    switch_ca(f);
+    req.vault = TEXT("vault");
+    req.name = TEXT("web");
+    create = delayed_start(f, ADMIN, CERTIFICATES "Create", &req.base);
+    CHECK(create.proposal != NULL);
+    CHECK_OK(call_status(f, CERTIFICATES "Revoke", &revocation.base));
+    CHECK_OK(delayed_status(&create));
+    CHECK(!web_has_key_of(f, stolen));
+    X509_free(stolen);
+    fix_free(f);
+}
+
+/* The first version is imported, so no CA of the vault can revoke it. */
+TEST(issuing, compromise_reaches_every_ca)
+{
+    Kluis__V1__CertificateRevokeRequest req = revocation_of_web("keyCompromise");
+    Kluis__V1__CertificatePolicy policy = web_policy();
+    const Kluis__V1__CertificateRevokeResponse *r;
+    struct fix *f = with_reused_key(KL_LEVEL_NEWEST);
+    X509 *unrelated = web_certificate(f), *first;
+    EVP_PKEY *key = EVP_EC_gen("P-256");
+    struct answer a;
+
+    CHECK_OK(web_import(f, key, "DNS:web", NULL));
+    policy.issuer = TEXT("internal");
+    policy.reuse_key = true;
+    CHECK_OK(web_create(f, &policy));
+    first = web_certificate(f);
+    switch_ca(f);
+    for (int i = 0; i < 40; i++) {
+        CHECK_OK(web_create(f, NULL));
+    }
+    req.name = TEXT("second");
+    a = call(f, CERTIFICATES "Revoke", &req.base);
+    CHECK_OK(a.st);
+    r = (const void *)a.response;
+    CHECK_EQ(r->same_key_revoked, 40);
+    CHECK_EQ(r->same_key_versions, 1);
+    CHECK(strstr(r->same_key_details, "web/") == r->same_key_details);
+    CHECK(is_revoked(f, "root", first) && !is_revoked(f, "root", unrelated));
+    CHECK_STATUS(web_import(f, key, "DNS:web", NULL), KL_NOT_ALLOWED);
+    answer_free(&a);
+    EVP_PKEY_free(key);
+    X509_free(first);
+    X509_free(unrelated);
+    fix_free(f);
+}
+
+/* The entry of a certificate that expired long ago leaves the list at once. */
+TEST(issuing, compromise_of_an_expired_version)
+{
+    Kluis__V1__CertificateRevokeRequest req = revocation_of_web("keyCompromise");
+    struct fix *f = with_reused_key(KL_LEVEL_NEWEST);
+    struct answer old = web_ask(f, CERTIFICATES "Get");
+    X509 *current;
+
+    for (int i = 0; i < 2; i++) {
+        (void)live(f, 25);
+    }
+    current = web_certificate(f);
+    req.version = ((Kluis__V1__CertificateGetResponse *)old.response)->certificate->version;
+    CHECK_OK(call_status(f, CERTIFICATES "Revoke", &req.base));
+    CHECK(is_revoked(f, "root", current));
+    X509_free(current);
+    answer_free(&old);
     fix_free(f);
 }
 
