@@ -28,7 +28,7 @@ struct kluis_crl_entry {
     bool unknown_signer;
     /* The first of the same_key_versions, each as "NAME/VERSION (CAUSE)". */
     const char *same_key_details;
-    /* How many other unexpired versions with that key are revoked, by this call or an earlier one. */
+    /* How many other unexpired versions with that key are revoked now. */
     uint32_t same_key_revoked;
 };
 

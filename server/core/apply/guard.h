@@ -49,8 +49,8 @@
  *   request's id, and apply reads the name.
  * - The request of a deleted certificate is removed only by the purge. Apply reads the certificate
  *   before it changes the request.
- * - A request that is deleted or replaced does not hold the only copy of its key. Apply compares the
- *   keys, and otherwise keeps the request as a deleted certificate.
+ * - A request that is deleted or replaced does not hold the only copy of its key. Apply compares
+ *   the keys, and otherwise keeps the request as a deleted certificate.
  * - A key exchange key gets no other operations. Apply reads the key.
  * - A wrapping key is not being retired. Apply compares it with the current root key or vault key.
  * - A restored object's name is free; a vault that is restored into is empty. Apply reads the

@@ -127,7 +127,7 @@ static const Kluis__V1__CertificateRequest *request_in(const struct answer *a)
     return ((const Kluis__V1__CertificateGetRequestResponse *)a->response)->request;
 }
 
-/* Checks that the only deleted certificate is protected, and recovers as the request in `before`. */
+/* Checks that the only deleted certificate is protected, and is the request in `before`. */
 static void check_kept(struct fix *f, struct answer *before)
 {
     Kluis__V1__CertificateGetRequestRequest req = KLUIS__V1__CERTIFICATE_GET_REQUEST_REQUEST__INIT;
