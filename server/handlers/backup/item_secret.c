@@ -87,6 +87,15 @@ enum kl_status kl_item_secret_seal(struct kl_call *call, struct kl_arena *arena,
     if (st != KL_OK || h.sealed == NULL) {
         return st == KL_OK ? KL_BLOB_MALFORMED : st;
     }
+    /* The id becomes that of an object if the request is deleted, so no two vaults may share it. */
+    if (item->record->kind == KL_ITEM_REQUEST) {
+        const ProtobufCBinaryData id = ((Kluis__Item__CertificateRequest *)h.value)->object_id;
+
+        st = call->entropy->fill(call->entropy->ctx, id.data, id.len);
+        if (st != KL_OK) {
+            return st;
+        }
+    }
     st = kl_object_key_new(call->keyring, &h.id, vault_key, &wrapped);
     if (st == KL_OK) {
         st = kl_payload_seal(call->keyring, &h.id, vault_key, kl_buf_bytes(&wrapped),

@@ -131,3 +131,13 @@ kluis certificate recover --vault-name safe --name "$kept" -o none
 kluis certificate pending merge --vault-name safe --name "$kept" --file shop.crt -o none
 kluis secret download --vault-name safe --name "$kept" --file shop.pfx -o none
 is "$(openssl x509 -in shop.crt -noout -pubkey)" openssl pkey -pubout -in <(openssl pkcs12 -in shop.pfx -passin pass: -nodes)
+
+# ---- A vault and its restored copy keep their deleted requests apart.
+gives inProgress .status POST $c/twin/create "$(policy Unknown)"
+kluis vault backup --name safe --file safe.vault -o none
+kluis vault restore --file safe.vault --name safe2 -o none
+for vault in safe safe2; do gives inProgress .status DELETE $c/twin/pending; done
+for vault in safe safe2; do
+    kept=$(kluis certificate list-deleted --vault-name $vault --query '[0].name')
+    kluis certificate recover --vault-name $vault --name "$kept" -o none
+done
