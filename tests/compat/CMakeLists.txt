@@ -1,5 +1,5 @@
-# Checks that programs, scripts and data of earlier releases still work. `previous` builds those releases.
-# The tests with the label "recorded" do not need these builds.
+# Checks that the data of all earlier releases opens, and that the programs and nodes of the last one work with this
+# one. `previous` builds those releases. The tests with the label "recorded" do not need these builds.
 find_package(PkgConfig REQUIRED)
 pkg_check_modules(JANSSON REQUIRED IMPORTED_TARGET jansson)
 
@@ -14,7 +14,7 @@ target_link_libraries(compat_transcript PRIVATE PkgConfig::JANSSON)
 add_test(NAME compat_data COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/data $<TARGET_FILE:compat_transcript>
                                   $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis>)
 set_tests_properties(compat_data PROPERTIES TIMEOUT 300 LABELS recorded)
-foreach(level 10 15 17)
+foreach(level 10 15 17 19)
   add_test(NAME compat_level_${level} COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/level-10 $<TARGET_FILE:compat_transcript>
                                               $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis> ${level})
   set_tests_properties(compat_level_${level} PROPERTIES TIMEOUT 300 LABELS compat SKIP_RETURN_CODE 77)
@@ -39,7 +39,7 @@ add_test(NAME compat_upgrade COMMAND compat_upgrade "upgrade.*")
 add_test(NAME compat_upgrade_between COMMAND compat_upgrade "upgrade_between.*")
 set_tests_properties(compat_upgrade compat_upgrade_between PROPERTIES TIMEOUT 900 LABELS compat SKIP_RETURN_CODE 77)
 
-foreach(script accident archive checks conditions raising revocations signatures tokens)
+foreach(script accident archive checks conditions revocations rolling signatures stored tokens)
   add_test(NAME compat_${script} COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/${script}.py $<TARGET_FILE:kluisd>
                                          $<TARGET_FILE:kluis>)
   set_tests_properties(compat_${script} PROPERTIES TIMEOUT 600 LABELS compat SKIP_RETURN_CODE 77)

@@ -1,28 +1,14 @@
-"""accident.py KLUISD KLUIS: repairs and investigates an accident during a rolling upgrade, and after it.
-
-The earlier release is the build of feature level 15 in KLUIS_PREVIOUS_15. The test exits with 77 without it.
-"""
-import json
-import os
+"""accident.py KLUISD KLUIS: repairs and investigates an accident that happened under the release of level 15."""
 import sys
 import time
 from datetime import datetime, timezone
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "cluster"))
-from resources.test_neighbours import Application, Steady  # noqa: E402
-from three_nodes import until  # noqa: E402
-
-PARTIAL = 10
-RESTORE = "vault restore --name app --file app.backup --objects secret/purged"
+from releases import Release, install_at_once
+from resources.test_neighbours import Application, Steady
 
 
-def upgrade(cluster, n):
-    cluster.restart(n)
-    until(f"node {n} to serve", lambda: cluster.succeeds(f"health --endpoint {cluster.endpoint(n)}"))
-
-
-def damage_and_roll_back(cluster, app, leader):
+def damage(cluster, app, leader):
+    """Overwrites and deletes a secret, and returns a time before that."""
     cluster.lead(leader)
     time.sleep(1)
     before = datetime.now(timezone.utc).isoformat()
@@ -30,25 +16,23 @@ def damage_and_roll_back(cluster, app, leader):
     https = app.connect(leader)
     https.ask("PUT", "/secrets/db", {"value": "bad"})
     https.ask("DELETE", "/secrets/db")
+    return before
+
+
+def roll_back(cluster, app, before, deletions):
+    cluster.lead(1)
     cluster.kluis("vault rollback --name app --yes --to", before)
-    assert https.ask("GET", "/secrets/db")["value"] == "good"
-
-
-def check_answers(cluster, deletions, code):
-    done = cluster.attempt("audit search --vault-name app --object secret/db --operation SecretDelete -o json")
-    assert done.returncode == code, done.stderr
-    assert [record["principal"] for record in json.loads(done.stdout)] == ["app"] * deletions, done.stdout
+    assert app.connect(1).ask("GET", "/secrets/db")["value"] == "good"
+    records = cluster.kluis("audit search --vault-name app --object secret/db --operation SecretDelete")
+    assert [record["principal"] for record in records] == ["app"] * deletions, records
     assert [row["name"] for row in cluster.kluis("expiring --vault-name app")] == ["db"]
-    done = cluster.attempt("vault access --name app -o json")
-    assert done.returncode == code, done.stderr
-    assert {row["principalName"] for row in json.loads(done.stdout)} == {"app", "operator"}
+    assert {row["principalName"] for row in cluster.kluis("vault access --name app")} == {"app", "operator"}
 
 
 def main():
-    if "KLUIS_PREVIOUS_15" not in os.environ:
-        sys.exit(77)
+    old = Release(15)
     with Steady(*sys.argv[1:3]) as cluster:
-        current, cluster.kluisd_path = cluster.kluisd_path, os.environ["KLUIS_PREVIOUS_15"] + "/server/kluisd"
+        current, cluster.kluisd_path = cluster.kluisd_path, old.kluisd
         cluster.create()
         app = Application(cluster, "app")
         for name in ("db", "purged"):
@@ -56,26 +40,13 @@ def main():
         cluster.kluis("vault backup --name app --file app.backup")
         for verb in ("delete", "purge"):
             cluster.kluis(f"secret {verb} --vault-name app --name purged")
+        before = damage(cluster, app, 2)
 
-        cluster.kluisd_path = current
-        upgrade(cluster, 1)
-        damage_and_roll_back(cluster, app, 2)
-        for command in RESTORE, "vault access --name app":
-            done = cluster.attempt(command)
-            assert done.returncode != 0 and "upgrade" in done.stderr, done.stderr
-        damage_and_roll_back(cluster, app, 1)
-        # An old follower refuses the new methods too.
-        cluster.env["KLUIS_ENDPOINT"] = cluster.endpoint(1)
-        check_answers(cluster, 2, PARTIAL)
-
-        cluster.kluis(RESTORE)
-        cluster.lead(2)
-        assert app.connect(2).ask("GET", "/secrets/purged")["value"] == "good"
-        cluster.kluis("secret delete --vault-name app --name purged")
-        upgrade(cluster, 2)
-        upgrade(cluster, 3)
-        damage_and_roll_back(cluster, app, 3)
-        check_answers(cluster, 3, 0)
+        install_at_once(cluster, current)
+        roll_back(cluster, app, before, 1)
+        roll_back(cluster, app, damage(cluster, app, 3), 2)
+        cluster.kluis("vault restore --name app --file app.backup --objects secret/purged")
+        assert app.connect(1).ask("GET", "/secrets/purged")["value"] == "good"
 
 
 if __name__ == "__main__":

@@ -1,15 +1,12 @@
-"""checks.py KLUISD KLUIS: tests the self-checks with the nodes, the command and the kluis-restart of release 0.17.
-
-That release is the build in KLUIS_PREVIOUS_17. The test exits with 77 without it.
-"""
+"""checks.py KLUISD KLUIS: tests the self-checks with the nodes, the command and kluis-restart of the last release."""
 import json
 import os
 import subprocess
 import sys
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "cluster"))
-from three_nodes import NODES, STEADY_LEADER, TOP, Cluster, until  # noqa: E402
+from releases import LAST, Release
+from three_nodes import NODES, STEADY_LEADER, TOP, Cluster, until
 
 
 def findings(result):
@@ -26,10 +23,9 @@ def start_rolling_restart(source, kluis, seconds):
     return Path("ran").exists(), done.stderr
 
 
-def old_nodes_are_unchecked():
+def the_old_level_is_reported():
     until("the level to be reported", lambda: ("feature_level",) in findings("failed"))
-    assert ("restart", "n2", "n3") in findings("unchecked") and ("restart",) not in findings("passed")
-    assert cluster.attempt(f"cluster check --endpoint {cluster.endpoint(2)}").returncode == 10
+    until("all nodes to be checked", lambda: ("restart",) in findings("passed"))
 
 
 def a_harmless_warning_stops_no_restart():
@@ -65,17 +61,16 @@ def the_upgrade_clears_the_findings():
     until("the checks to pass", lambda: {("restart",), ("feature_level",)} <= findings("passed"))
 
 
-OLD = os.environ.get("KLUIS_PREVIOUS_17") or sys.exit(77)
+OLD = Release(LAST)
 with Cluster(*sys.argv[1:3]) as cluster:
-    KLUISD, cluster.kluisd_path = cluster.kluisd_path, f"{OLD}/server/kluisd"
-    RESTARTERS = [(f"{OLD}/source", f"{OLD}/client/cli/kluis"), (f"{OLD}/source", cluster.kluis_path),
-                  (TOP, cluster.kluis_path)]
+    KLUISD, cluster.kluisd_path = cluster.kluisd_path, OLD.kluisd
+    RESTARTERS = [(OLD.source, OLD.kluis), (OLD.source, cluster.kluis_path), (TOP, cluster.kluis_path)]
     cluster.cluster_settings = STEADY_LEADER
     cluster.create()
     cluster.kluisd_path = KLUISD
     cluster.restart(1)
     cluster.lead(1)
-    for step in (old_nodes_are_unchecked, a_harmless_warning_stops_no_restart, a_lost_key_stops_every_restart,
+    for step in (the_old_level_is_reported, a_harmless_warning_stops_no_restart, a_lost_key_stops_every_restart,
                  the_new_unit_reloads_an_old_node, the_upgrade_clears_the_findings):
         print(step.__name__, flush=True)
         step()

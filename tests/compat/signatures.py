@@ -1,17 +1,11 @@
-"""signatures.py KLUISD KLUIS: signs through old and new leaders and followers of a mixed cluster.
-
-The earlier release is the build of feature level 15 in KLUIS_PREVIOUS_15. The test exits with 77
-without it.
-"""
+"""signatures.py KLUISD KLUIS: signs through the leaders and followers of this release and the last one."""
 import base64
-import os
 import sys
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "cluster"))
-from replication.test_followers import (DIGEST, Signers, check_changes_hold_at_once, sign,  # noqa: E402
-                                        sign_records)
-from three_nodes import NODES, run, until  # noqa: E402
+from releases import LAST, Release, install
+from replication.test_followers import DIGEST, Signers, check_changes_hold_at_once, sign
+from three_nodes import NODES, run, until
 
 
 def check_commands(c, program):
@@ -21,26 +15,19 @@ def check_commands(c, program):
 
 
 def main():
-    previous = os.environ.get("KLUIS_PREVIOUS_15") or sys.exit(77)
+    old = Release(LAST)
     with Signers(*sys.argv[1:3]) as c:
-        current, c.kluisd_path = c.kluisd_path, f"{previous}/server/kluisd"
+        current, c.kluisd_path = c.kluisd_path, old.kluisd
         c.prepare()
-        c.kluisd_path = current
-        for n in 2, 3:
-            c.restart(n)
-            until(f"node {n} to serve", lambda: c.succeeds(f"health --endpoint {c.endpoint(n)}"))
-        for leader in 1, 2, 1:  # Only node 1 is old.
+        install(c, current, 2, 3)
+        for leader in 1, 2:  # Only node 1 is old.
             c.lead(leader)
-            if leader == 2:
-                until("the new follower to sign", lambda: c.signs_itself(3))
-            else:
-                assert not c.signs_itself(2) and not c.signs_itself(3)
+            for n in set(NODES) - {leader}:
+                until(f"the follower {n} to sign", lambda: c.signs_itself(n))
             assert len({sign(c.as_service(n))[1]["value"] for n in NODES}) == 1
             check_changes_hold_at_once(c, NODES)
             check_commands(c, c.kluis_path)
-            before = sign_records(3, "OK")
-            check_commands(c, f"{previous}/client/cli/kluis")
-            assert sign_records(3, "OK") == before, "an old library was served by a follower"
+            check_commands(c, old.kluis)
         assert "could not be decoded" not in Path("n1.log").read_text()
 
 

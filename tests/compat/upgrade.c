@@ -1,9 +1,9 @@
 /*
- * Tests a rolling upgrade from an earlier release while clients write and read. No acknowledged
- * write may be lost or applied twice, no read may be stale, and all nodes must hold the same data
- * during and after the upgrade. Halfway through, one node is downgraded again. KLUIS_PREVIOUS,
- * KLUIS_PREVIOUS_2 to _5, _10 to _15, _17 and _18 name builds of releases of those feature levels;
- * without them the tests are skipped.
+ * Tests a rolling upgrade from the last release while clients write and read. No acknowledged write
+ * may be lost or applied twice, no read may be stale, and all nodes must hold the same data during
+ * and after the upgrade. Halfway through, one node is downgraded again. The nodes of older releases
+ * are all stopped before this release opens their data. KLUIS_PREVIOUS and KLUIS_PREVIOUS_LEVEL name
+ * the builds of those releases; without them the tests are skipped.
  */
 #include "server/core/level.h"
 #include "tests/cluster/harness/harness.h"
@@ -228,25 +228,55 @@ static void check_result(struct workload *w)
     CHECK(r.writes_acknowledged > WRITES);
 }
 
-/* A release that already has the newest level neither delays the upgrade nor is refused after it. */
-static void node_by_node(const char *previous, uint32_t level)
+/* Starts a cluster of the program `old`, with the vault of the workload. */
+static struct cluster *old_cluster(const char *old, const char *new, struct kluis_client **client)
 {
-    const struct cluster_options o = {.nodes = NODES};
+    struct cluster *c;
+
+    (void)setenv("KLUISD", old, 1); /* of which the harness makes the cluster */
+    c = cluster_new(&(struct cluster_options){.nodes = NODES});
+    (void)setenv("KLUISD", new, 1);
+    *client = cluster_client(c);
+    CHECK(cluster_all_voters(c, *client, 1, AGREE_MS));
+    cluster_make_vault(*client, "team");
+    return c;
+}
+
+/* Raises the level of a cluster whose nodes all run this release, and uses it before and after. */
+static void raise_level(struct cluster *c, struct kluis_client *client, struct workload *w)
+{
+    const uint32_t before = level_of(c, client);
+
+    CHECK(before >= 1 && before < NEWEST);
+    mix(c, client, w, 2);
+    CHECK_EQ(upgrade(client), KLUIS_OK);
+    for (unsigned i = 0; i < 500 && level_of(c, client) != NEWEST; i++) {
+        harness_sleep_ms(20);
+    }
+    CHECK_EQ(level_of(c, client), NEWEST);
+    mix(c, client, w, 3);
+}
+
+static void finish(struct cluster *c, struct kluis_client *client, struct workload *w)
+{
+    CHECK(workload_progress(w, WRITES));
+    check_same(c, w);
+    check_result(w);
+    kluis_close(client);
+    cluster_free(c);
+}
+
+TEST(upgrade, node_by_node)
+{
     struct cluster *c;
     struct kluis_client *client;
     struct workload *w;
     char old[512];
     char new[512];
-    uint32_t before;
 
-    old_program(previous, old);
+    old_program("KLUIS_PREVIOUS_19", old);
     new_program(new);
-    (void)setenv("KLUISD", old, 1); /* of which the harness makes the cluster */
-    c = cluster_new(&o);
-    (void)setenv("KLUISD", new, 1);
-    client = cluster_client(c);
-    CHECK(cluster_all_voters(c, client, 1, AGREE_MS));
-    cluster_make_vault(client, "team");
+    c = old_cluster(old, new, &client);
     w = load(client, test_seed());
     change(c, w, 0, new);
     make_leader(c, 0); /* a new leader of old followers */
@@ -259,128 +289,105 @@ static void node_by_node(const char *previous, uint32_t level)
     change(c, w, 1, old); /* and back */
     change(c, w, 1, new);
     make_leader(c, 1);
-    CHECK_EQ(upgrade(client) == KLUIS_OK, level == NEWEST); /* one node is still old */
+    CHECK(upgrade(client) != KLUIS_OK); /* one node is still old */
     change(c, w, 2, new);
-    before = level_of(c, client);
-    CHECK(level == NEWEST ? before == NEWEST : before >= 1 && before < NEWEST);
-    mix(c, client, w, 2);
-    CHECK_EQ(upgrade(client), KLUIS_OK);
-    for (unsigned i = 0; i < 500 && level_of(c, client) != NEWEST; i++) {
-        harness_sleep_ms(20);
-    }
-    CHECK_EQ(level_of(c, client), NEWEST);
-    mix(c, client, w, 3);
-    if (level < NEWEST) {
-        try_old_node(c, w, 0, old, new);
-    }
+    raise_level(c, client, w);
+    try_old_node(c, w, 0, old, new);
+    finish(c, client, w);
+}
+
+/* Stops one node of an older release cleanly and kills the others, in the middle of a history. */
+static void all_at_once(const char *previous)
+{
+    struct cluster *c;
+    struct kluis_client *client;
+    struct workload *w;
+    char old[512];
+    char new[512];
+
+    old_program(previous, old);
+    new_program(new);
+    c = old_cluster(old, new, &client);
+    w = load(client, test_seed());
     CHECK(workload_progress(w, WRITES));
-    check_same(c, w);
-    check_result(w);
-    kluis_close(client);
-    cluster_free(c);
+    mix(c, client, w, 0);
+    cluster_signal(c, 0, SIGTERM);
+    CHECK_EQ(cluster_wait(c, 0, STOP_MS), 0);
+    CHECK(workload_progress(w, WRITES));
+    for (unsigned node = 0; node < NODES; node++) {
+        cluster_kill(c, node);
+        cluster_set_program(c, node, new);
+    }
+    for (unsigned node = 0; node < NODES; node++) {
+        cluster_start(c, node);
+    }
+    CHECK(cluster_all_voters(c, client, 1, AGREE_MS));
+    CHECK(workload_progress(w, WRITES));
+    raise_level(c, client, w);
+    finish(c, client, w);
 }
 
 TEST(upgrade, of_level_1)
 {
-    node_by_node("KLUIS_PREVIOUS", 1);
+    all_at_once("KLUIS_PREVIOUS");
 }
 
 TEST(upgrade_between, of_level_2)
 {
-    node_by_node("KLUIS_PREVIOUS_2", 2);
+    all_at_once("KLUIS_PREVIOUS_2");
 }
 
 TEST(upgrade_between, of_level_3)
 {
-    node_by_node("KLUIS_PREVIOUS_3", 3);
+    all_at_once("KLUIS_PREVIOUS_3");
 }
 
 TEST(upgrade_between, of_level_4)
 {
-    node_by_node("KLUIS_PREVIOUS_4", 4);
+    all_at_once("KLUIS_PREVIOUS_4");
 }
 
 TEST(upgrade_between, of_level_5)
 {
-    node_by_node("KLUIS_PREVIOUS_5", 5);
+    all_at_once("KLUIS_PREVIOUS_5");
 }
 
 TEST(upgrade, of_level_10)
 {
-    node_by_node("KLUIS_PREVIOUS_10", 10);
+    all_at_once("KLUIS_PREVIOUS_10");
 }
 
 TEST(upgrade_between, of_level_11)
 {
-    node_by_node("KLUIS_PREVIOUS_11", 11);
+    all_at_once("KLUIS_PREVIOUS_11");
 }
 
 TEST(upgrade_between, of_level_12)
 {
-    node_by_node("KLUIS_PREVIOUS_12", 12);
+    all_at_once("KLUIS_PREVIOUS_12");
 }
 
 TEST(upgrade_between, of_level_13)
 {
-    node_by_node("KLUIS_PREVIOUS_13", 13);
+    all_at_once("KLUIS_PREVIOUS_13");
 }
 
 TEST(upgrade_between, of_level_18)
 {
-    node_by_node("KLUIS_PREVIOUS_18", 18);
+    all_at_once("KLUIS_PREVIOUS_18");
 }
 
-TEST(upgrade, of_level_14)
+TEST(upgrade_between, of_level_14)
 {
-    node_by_node("KLUIS_PREVIOUS_14", 14);
+    all_at_once("KLUIS_PREVIOUS_14");
 }
 
 TEST(upgrade, of_level_15)
 {
-    node_by_node("KLUIS_PREVIOUS_15", 15);
+    all_at_once("KLUIS_PREVIOUS_15");
 }
 
 TEST(upgrade, of_level_17)
 {
-    node_by_node("KLUIS_PREVIOUS_17", 17);
-}
-
-/* A node of level 14 ignores the filters and answers at once. The library must then apply the
- * filters itself, and pause so that a follower does not spin. */
-TEST(upgrade, waiting_for_events_at_level_14)
-{
-    const struct kluis_event_filter filter = {"secret", "db"};
-    struct kluis_event_wait wait = {
-        .size = sizeof wait, .filters = &filter, .filters_n = 1, .wait_ms = 50000};
-    struct kluis_events *start = NULL, *first = NULL, *second = NULL;
-    struct kluis_client *client;
-    struct cluster *c;
-    uint64_t began_us;
-    char old[512];
-    char new[512];
-
-    old_program("KLUIS_PREVIOUS_14", old);
-    new_program(new);
-    (void)setenv("KLUISD", old, 1);
-    c = cluster_new(&(struct cluster_options){.nodes = 1});
-    (void)setenv("KLUISD", new, 1);
-    client = cluster_client(c);
-    cluster_make_vault(client, "team");
-    wait.after = KLUIS_EVENTS_NOW;
-    CHECK_EQ(kluis_events_wait(client, "team", &wait, CALL_MS, &start), KLUIS_OK);
-    CHECK_EQ(kluis_secret_set(client, "team", "mail", "v", 1, NULL, CALL_MS, NULL), KLUIS_OK);
-    CHECK_EQ(kluis_secret_set(client, "team", "db", "v", 1, NULL, CALL_MS, NULL), KLUIS_OK);
-    wait.after = start->position;
-    CHECK_EQ(kluis_events_wait(client, "team", &wait, CALL_MS, &first), KLUIS_OK);
-    CHECK_EQ(first->n, 1);
-    CHECK_STR(first->items[0].name, "db");
-    wait.after = first->position;
-    began_us = harness_now_us();
-    CHECK_EQ(kluis_events_wait(client, "team", &wait, CALL_MS, &second), KLUIS_OK);
-    CHECK(second->n == 0 && harness_now_us() - began_us >= 1000 * 1000);
-    kluis_events_free(start);
-    kluis_events_free(first);
-    kluis_events_free(second);
-    kluis_close(client);
-    cluster_free(c);
+    all_at_once("KLUIS_PREVIOUS_17");
 }

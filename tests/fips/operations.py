@@ -247,7 +247,9 @@ def changed_policy(cluster):
     refused(cluster, agent("web"))  # The nodes still write 3DES.
     cluster.kluisd_path = sys.argv[1]
     for n in NODES:
-        cluster.restart(n)
+        cluster.kill(n)
+    restart(cluster)
+    for n in NODES:
         until("a write", lambda: cluster.succeeds(f"secret set --vault-name team --name from-{n} --value v "
                                                   f"--endpoint {cluster.endpoint(n)}"), cluster.last_log_lines)
     cluster.kluis(agent("web"))
