@@ -12,9 +12,10 @@ struct copy {
     struct kl_migrate_worker *w;
     struct kl_migrate_versions source, target;
     bool force, dry_run;
-    const char *head_key; /* The target's current version, or NULL. */
-    const char *head_id;  /* The id of its original, or NULL. */
-    uint64_t serial;      /* The highest serial in the target. */
+    const char *head_key;            /* The target's current version, or NULL. */
+    const char *head_id;             /* The id of its original, or NULL. */
+    uint64_t serial;                 /* The highest serial in the target. */
+    struct kl_migrate_versions held; /* The copies that this run has written disabled, for now. */
     bool changed;
 };
 
@@ -197,12 +198,41 @@ static void leave_out(const struct copy *c, const struct kl_migrate_version *v, 
     kl_migrate_note(c->w->object, kl_cli_format(&c->w->cli, "version %s %s", v->key, why));
 }
 
+/* Adds an old version. It is the current one until the next is written, and stays so if the run
+ * ends. With `hold` it is therefore disabled, until release_held() enables it. */
+static bool add_old(struct copy *c, struct kl_migrate_version *v, bool hold)
+{
+    struct kl_migrate_version disabled = *v;
+
+    if (!hold || !v->enabled || c->dry_run) {
+        return add(c, v);
+    }
+    disabled.enabled = false;
+    if (!add(c, &disabled)) {
+        return false;
+    }
+    *kl_migrate_version_add(&c->w->cli, &c->held) =
+        (struct kl_migrate_version){.key = c->head_key, .serial = c->serial, .original = v};
+    return true;
+}
+
+/* Enables the held copies. After an interruption, update_versions() of the next run does that. */
+static bool release_held(const struct copy *c)
+{
+    for (size_t i = 0; i < c->held.n; i++) {
+        if (!kl_migrate_target_update(c->w, &c->held.at[i], c->held.at[i].original)) {
+            return false;
+        }
+    }
+    return true;
+}
+
 /* Adds an old version, or leaves it out if the target refuses it against the prediction. */
-static bool add_or_leave_out(struct copy *c, struct kl_migrate_version *v)
+static bool add_or_leave_out(struct copy *c, struct kl_migrate_version *v, bool hold)
 {
     struct kl_migrate_object *object = c->w->object;
 
-    if (add(c, v)) {
+    if (add_old(c, v, hold)) {
         return true;
     }
     if (c->w->code != KL_CLI_BAD_INPUT) {
@@ -216,9 +246,13 @@ static bool add_or_leave_out(struct copy *c, struct kl_migrate_version *v)
     return true;
 }
 
-/* Adds the missing versions before the current one. */
+/* Adds the missing versions before the current one. Such a version may be read meanwhile only if it
+ * is newer than an earlier copy that applications can read already. */
 static bool add_older(struct copy *c)
 {
+    const struct kl_migrate_version *head =
+        c->target.n == 0 ? NULL : &c->target.at[c->target.n - 1];
+    const bool in_use = head != NULL && head->id != NULL && head->enabled;
     uint64_t copied_up_to = 0;
 
     for (size_t i = 0; i < c->source.n; i++) {
@@ -241,12 +275,12 @@ static bool add_older(struct copy *c)
             return false;
         }
         if (why == NULL && v->order < copied_up_to && !c->force) {
-            /* Adding it makes an old value current for a moment, which applications could read. */
+            /* Adding it makes the reads of applications fail for a moment. */
             why = "is older than the copied versions, so only --force adds it";
         }
         if (why != NULL) {
             leave_out(c, v, why);
-        } else if (!add_or_leave_out(c, v)) {
+        } else if (!add_or_leave_out(c, v, !in_use || v->order < copied_up_to)) {
             return false;
         }
     }
@@ -490,7 +524,7 @@ static bool copy_object(struct copy *c)
         note_withdrawn(c);
         return false;
     }
-    return disable_orphans(c) && update_versions(c) && update_policy(c);
+    return release_held(c) && disable_orphans(c) && update_versions(c) && update_policy(c);
 }
 
 static void record_failure(struct kl_migrate_worker *w)

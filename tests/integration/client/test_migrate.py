@@ -83,7 +83,8 @@ def from_a_node(source, target):
         for part in "issuer", "key_props", "secret_props", "x509_props", "lifetime_actions":
             same(b["policy"][part], a["policy"][part])
         same((b["cer"], b["tags"]["site"]), (a["cer"], name))
-    same(len(list(target.items("new", "/certificates/web/versions"))), 2)
+    same([item["attributes"]["enabled"] for kind in ("certificates", "secrets", "keys")
+          for item in target.items("new", f"/{kind}/web/versions")], 6 * [True])
 
     # A service principal picks up later changes. Changes in the target are reported and kept.
     login = (*place, "--tenant", source.settings["ARM_TENANT_ID"], "--from-authority",
@@ -243,6 +244,41 @@ def from_a_mock_of_azure(target):
         target.migrate(*token, code=code)
         assert text in target.said, target.said
     same(other.seen, [])
+
+
+def with_an_interruption(target):
+    """A run that ends between two versions must not leave a replaced value readable as the current one."""
+    mock = Mock()
+    command = ("azure", "--from", mock.url, "--vault-name", "new", "--from-token-file", "token")
+
+    def offer(*versions, refused=None):
+        items = [{"id": f"{mock.url}/secrets/cut/v{i}", "attributes": {"enabled": True, "created": i}}
+                 for i in versions]
+        mock.answers = {path: [(200, {"value": found})] for path, found in [
+            ("/secrets", items[-1:]), ("/secrets/cut/versions", items), ("/certificates", []), ("/keys", [])]}
+        for i in versions:
+            mock.answers[f"/secrets/cut/v{i}"] = [(401, {}) if i == refused else (200, {"value": str(i)})]
+
+    offer(2, 3, 4, refused=3)
+    target.migrate(*command, code=5)
+    target.ask("new", "GET", "/secrets/cut", status=403)
+    offer(2, 3, 4)
+    target.migrate(*command)
+    same(target.values("new", "cut"), ["2", "3", "4"])
+
+    # Applications use the vault by now, so later versions must not interrupt their reads.
+    offer(2, 3, 4, 5, 6, 7, refused=6)
+    target.migrate(*command, code=5)
+    same(target.current("new", "cut"), "5")
+    offer(2, 3, 4, 5, 6, 7)
+    target.migrate(*command)
+
+    offer(*range(1, 8), refused=7)
+    target.migrate(*command, "--force", code=5)
+    target.ask("new", "GET", "/secrets/cut", status=403)
+    offer(*range(1, 8))
+    target.migrate(*command)
+    same(target.values("new", "cut"), list("23456717"))
 
 
 def certificate_file(*options, key=("ec", "-pkeyopt", "ec_paramgen_curve:P-256"), until="2099"):
@@ -533,6 +569,7 @@ def main():
             target.ready().kluis("vault", "create", "-n", "new")
             from_a_node(source.ready(), target)
             from_a_mock_of_azure(target)
+            with_an_interruption(target)
             certificates_from_a_mock(target)
             from_a_mock_of_vault(target)
             with_few_permissions(target)
