@@ -159,7 +159,7 @@ add_library(heap_usage MODULE resources/heap_usage.c)
 kluis_flags(heap_usage)
 
 # Simulated months. The sanitizers' runtime does not allow a preloaded library before it.
-add_library(shifted_clock MODULE clocks/shifted_clock.c)
+add_library(shifted_clock MODULE clocks/shifted_clock.c clocks/clock_shift.c)
 kluis_flags(shifted_clock)
 target_link_libraries(shifted_clock PRIVATE ${CMAKE_DL_LIBS})
 if(NOT KLUIS_SANITIZE)
