@@ -10,7 +10,8 @@ void damage_add(struct damage *to, const struct damage *more)
 
 unsigned damage_stopped(const struct damage *d)
 {
-    return d->of[HARM_KILLED] | d->of[HARM_PAUSED] | d->of[HARM_DISK_HUNG] | d->of[HARM_DISK_FULL];
+    return d->of[HARM_KILLED] | d->of[HARM_PAUSED] | d->of[HARM_MACHINE_PAUSED] |
+           d->of[HARM_DISK_HUNG] | d->of[HARM_DISK_FULL];
 }
 
 static bool sites_reach(const struct damage *d, unsigned a, unsigned b)

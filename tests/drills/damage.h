@@ -15,7 +15,8 @@ enum { WIRES = SITES * SITES, ALL_WIRES = (1u << WIRES) - 1 };
 enum harm {
     /* These apply to nodes. */
     HARM_KILLED,
-    HARM_PAUSED,
+    HARM_PAUSED,         /* The process stops, while its clocks and its connections continue. */
+    HARM_MACHINE_PAUSED, /* See pauses.h. */
     HARM_DISK_HUNG,
     HARM_DISK_FULL,
     HARM_DISK_SLOW,

@@ -3,6 +3,7 @@
  * To delay a disk, it controls the library that slow_disk.h describes.
  */
 #include "tests/drills/drill.h"
+#include "tests/drills/pauses.h"
 #include "tests/drills/slow_disk.h"
 
 #include <fcntl.h>
@@ -87,28 +88,38 @@ bool drill_disk_free(const struct drill *d, unsigned node)
 /* The control file of this process's cluster. A process runs only one cluster. */
 static struct slow_disks *slow_disks;
 
-void drill_disk_faults_make(struct drill *d, const char *dir)
+static void *make_control_file(const char *dir, const char *name, size_t len)
 {
     char path[PATH_LEN];
-    char *real = realpath(dir, NULL);
+    void *mapped = MAP_FAILED;
     int fd;
 
-    /* The library is copied, because containers see only the cluster's directory. */
-    (void)snprintf(d->preload, sizeof d->preload, "%s/" SLOW_DISK_LIBRARY, dir);
-    (void)snprintf(path, sizeof path, "%s/" SLOW_DISK_FILE, dir);
+    (void)snprintf(path, sizeof path, "%s/%s", dir, name);
     fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
-    if (real == NULL || fd < 0 || ftruncate(fd, sizeof *slow_disks) != 0 ||
-        !copy(site_program(SLOW_DISK_LIBRARY), d->preload) ||
-        setenv(SLOW_DISK_VARIABLE, real, 1) != 0) {
-        perror("drill: cannot prepare slow disks");
-        exit(1);
+    if (fd >= 0 && ftruncate(fd, (off_t)len) == 0) {
+        mapped = mmap(NULL, len, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
     }
-    slow_disks = mmap(NULL, sizeof *slow_disks, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
-    if (slow_disks == MAP_FAILED) {
+    if (mapped == MAP_FAILED) {
         perror(path);
         exit(1);
     }
     (void)close(fd);
+    return mapped;
+}
+
+void drill_disk_faults_make(struct drill *d, const char *dir)
+{
+    char *real = realpath(dir, NULL);
+
+    /* The library is copied, because containers see only the cluster's directory. */
+    (void)snprintf(d->preload, sizeof d->preload, "%s/" SLOW_DISK_LIBRARY, dir);
+    if (real == NULL || !copy(site_program(SLOW_DISK_LIBRARY), d->preload) ||
+        setenv(SLOW_DISK_VARIABLE, real, 1) != 0) {
+        perror("drill: cannot prepare slow disks");
+        exit(1);
+    }
+    slow_disks = make_control_file(dir, SLOW_DISK_FILE, sizeof *slow_disks);
+    pauses_use(make_control_file(dir, PAUSES_FILE, sizeof(struct paused_clocks)));
     free(real);
 }
 

@@ -91,7 +91,7 @@ struct drill_kind {
     unsigned failed_max;
     /* The drill turns emergency reads on. They count as reads, and writes are expected to fail. */
     bool emergency;
-    bool disk_faults; /* The drill needs drill_disk_delay(). */
+    bool disk_faults; /* The drill needs drill_disk_delay() or pauses_set(). */
     unsigned apart;   /* Bit mask of the sites whose clients the drill deliberately cuts off. */
     bool restores;    /* The drill returns the cluster to an earlier state. */
     bool fake_clocks;
@@ -155,6 +155,10 @@ struct drill {
     char why[DRILL_TEXT];
 };
 
+/* Creates the sites, the cluster and the runner's client. drill_close() removes them again, and
+ * with `keep` leaves the files. */
+void drill_open(struct drill *d, struct cluster_options o);
+void drill_close(struct drill *d, bool keep);
 /* Runs one drill on a new cluster and determines its verdict. */
 void drill_run(struct drill *d);
 
@@ -255,7 +259,7 @@ void drill_alone(struct drill *d);
 /* Destroys every node, and restores the cluster from its archive. */
 void drill_all_lost(struct drill *d);
 
-/* Prepares a cluster's directory for drill_disk_delay(), and sets d->preload. */
+/* Prepares a cluster's directory for drill_disk_delay() and pauses_set(), and sets d->preload. */
 void drill_disk_faults_make(struct drill *d, const char *dir);
 /* Sets the time that each sync of a node takes: 0, a number of milliseconds, or SLOW_DISK_HUNG. */
 void drill_disk_delay(unsigned node, uint32_t ms);

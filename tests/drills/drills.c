@@ -1,5 +1,7 @@
 /* Defines the drills: the fault that each one injects, and the outage that it may cause. */
 #include "tests/drills/drill.h"
+#include "tests/drills/pauses.h"
+#include "tests/drills/withdrawals.h"
 
 #include <fcntl.h>
 #include <signal.h>
@@ -160,6 +162,35 @@ static void node_paused(struct drill *d)
     drill_event(d, "n%d resumes and still believes that it is the leader", leader + 1);
     cluster_signal(d->cluster, (unsigned)leader, SIGCONT);
     drill_wait_writes(d, BOTH, "from both regions");
+}
+
+static void machines_paused(struct drill *d, unsigned nodes, const char *what)
+{
+    struct withdrawals *w = withdrawals_new(d, site_name(SITE_WEST), nodes);
+
+    drill_fault(d, "%s paused with all clocks", what);
+    pauses_set(d, nodes);
+    withdrawals_begin(w);
+    withdrawals_await(w, true);
+    drill_event(d, "a value was replaced, and permissions were withdrawn");
+    drill_wait_writes(d, BOTH, "under another leader");
+    drill_event(d, "the pause ends");
+    withdrawals_ask(w);
+    pauses_set(d, 0);
+    withdrawals_check(w);
+    drill_wait_writes(d, BOTH, "with clocks that are behind");
+    pauses_correct_clocks();
+    withdrawals_end(w);
+}
+
+static void machine_paused(struct drill *d)
+{
+    machines_paused(d, 1u << 0, "the machine of the leader, n1, is");
+}
+
+static void home_paused(struct drill *d)
+{
+    machines_paused(d, 1u << 0 | 1u << 1, "both machines in west are");
 }
 
 static void disk_full(struct drill *d)
@@ -476,8 +507,22 @@ const struct drill_kind kl_drills[] = {
      .run = node_paused,
      .no_writes_max_ms = FAILOVER_MS,
      .no_reads_max_ms = FAILOVER_MS,
+     .failed_max = SOME_CALLS},
+    {.name = "machine-paused",
+     .what = "The leader's machine is paused with all its clocks, while access is withdrawn.",
+     .run = machine_paused,
+     .no_writes_max_ms = FAILOVER_MS,
+     .no_reads_max_ms = FAILOVER_MS,
      .failed_max = SOME_CALLS,
+     .disk_faults = true,
      .brief = true},
+    {.name = "home-paused",
+     .what = "Both machines of the home region are paused in that way, and resume together.",
+     .run = home_paused,
+     .no_writes_max_ms = FAILOVER_MS,
+     .no_reads_max_ms = FAILOVER_MS,
+     .failed_max = SOME_CALLS,
+     .disk_faults = true},
     {.name = "disk-full",
      .what = "The disk of the leader fills up.",
      .run = disk_full,

@@ -228,6 +228,8 @@ const struct fault_kind kl_faults[] = {
     {"node-killed", .damage.of[HARM_KILLED] = ALL, .victim = VICTIM_ANY_NODE},
     {"all-killed", .damage.of[HARM_KILLED] = ALL},
     {"node-paused", .damage.of[HARM_PAUSED] = ALL, .victim = VICTIM_LEADER},
+    {"machine-paused", .damage.of[HARM_MACHINE_PAUSED] = ALL, .victim = VICTIM_LEADER},
+    {"home-paused", .damage.of[HARM_MACHINE_PAUSED] = WEST_NODES},
     {"home-lost", .damage.of = {[HARM_KILLED] = WEST_NODES, [HARM_CUT] = AROUND(SITE_WEST)}},
     {"pair-lost", .damage.of = {[HARM_KILLED] = EAST_NODES, [HARM_CUT] = AROUND(SITE_EAST)}},
     {"witness-lost", .damage.of = {[HARM_KILLED] = WITNESS, [HARM_CUT] = AROUND(SITE_HILL)}},

@@ -7,10 +7,14 @@
  * each repair waits for up to 45 s more, so that it does not hide the outage. Within two minutes of
  * the last repair, all nodes must vote and have caught up, the serving nodes must be ready, and all
  * streams must write.
+ *
+ * The changes of withdrawals.h begin after the second fault, and are checked at each repair.
  */
 #include "tests/drills/dns.h"
 #include "tests/drills/faults.h"
+#include "tests/drills/pauses.h"
 #include "tests/drills/slow_disk.h"
+#include "tests/drills/withdrawals.h"
 #include "tests/lib/test.h"
 
 #include <pthread.h>
@@ -43,6 +47,7 @@ struct pair_round {
     uint64_t random;
     struct injection faults[2];
     struct damage applied;
+    struct withdrawals *withdrawals;
 };
 
 /* A thread that writes values that fill a jumbo frame, because those of the streams are small. */
@@ -109,7 +114,8 @@ static void apply_to_node(struct pair_round *r, struct damage *all, unsigned n)
         cluster_start(d->cluster, n);
         all->of[HARM_STARTING] |= hard_to_start(all) & 1u << n;
     }
-    if (has(all, HARM_PAUSED, n) != has(&r->applied, HARM_PAUSED, n)) {
+    if (has(all, HARM_PAUSED, n) != has(&r->applied, HARM_PAUSED, n) &&
+        !has(all, HARM_MACHINE_PAUSED, n)) {
         cluster_signal(d->cluster, n, has(all, HARM_PAUSED, n) ? SIGSTOP : SIGCONT);
     }
 }
@@ -132,11 +138,14 @@ static void apply(struct pair_round *r)
 
     damage_add(&all, &r->faults[1].damage);
     all.of[HARM_STARTING] = r->applied.of[HARM_STARTING] & hard_to_start(&all);
+    /* One signal resumes both the process and the machine, so it waits for the later repair. */
+    all.of[HARM_MACHINE_PAUSED] |= r->applied.of[HARM_MACHINE_PAUSED] & all.of[HARM_PAUSED];
     dns_fail(all.of[HARM_DNS_SILENT], all.of[HARM_DNS_FAILING]);
     /* The wires come first, so that a site without power sends no last packet. */
     for (unsigned w = 0; w < WIRES && memcmp(&all, &r->applied, sizeof all) != 0; w++) {
         apply_to_wire(r->d, &all, w);
     }
+    pauses_set(r->d, all.of[HARM_MACHINE_PAUSED]);
     for (unsigned n = 0; n < SITE_NODES; n++) {
         apply_to_node(r, &all, n);
     }
@@ -218,7 +227,9 @@ static void repair(struct pair_round *r, unsigned i)
         in->damage.of[harm] &= ~in->fault->damage.of[harm];
     }
     drill_event(r->d, "%s ends", in->fault->name);
+    withdrawals_ask(r->withdrawals);
     apply(r);
+    withdrawals_check(r->withdrawals);
 }
 
 /* Returns what keeps the cluster from being whole, or NULL. */
@@ -285,14 +296,18 @@ static void run_pair(struct drill *d)
     }
     /* DNS matters when nodes connect again, so its failure outlasts the other fault. */
     last = without_dns(&d->faults[1 - last]->damage) != 0 ? 1 - last : last;
+    r.withdrawals = withdrawals_new(d, site_name(SITE_WEST), DRILL_ALL_NODES);
     inject(&r, 0);
     pass(&r, draw(&r, STAGGER_MS));
     inject(&r, 1);
+    withdrawals_begin(r.withdrawals);
     hold(&r, BOTH_MS);
     repair(&r, 1 - last);
     hold(&r, ONE_MS);
     repair(&r, last);
+    pauses_correct_clocks();
     recover(&r);
+    withdrawals_end(r.withdrawals);
     d->cost.dns_failures = dns_take_failures();
     for (unsigned v = 0; v < DRILL_VAULTS; v++) {
         atomic_store(&bundlers[v].stop, true);

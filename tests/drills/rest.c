@@ -240,6 +240,11 @@ static enum kluis_status log_in(struct rest *r, uint64_t until_us)
     return st;
 }
 
+enum kluis_status rest_log_in(struct rest *r, unsigned timeout_ms)
+{
+    return log_in(r, harness_now_us() + timeout_ms * 1000ULL);
+}
+
 /* ---- secrets ---- */
 
 static void add_header(struct request *q, const char *line)

@@ -25,6 +25,8 @@ struct rest *rest_new(const struct rest_options *options);
 /* Closes the client's connections and frees it. Accepts NULL. */
 void rest_free(struct rest *r);
 
+/* Logs in now, and returns like rest_call(). After a failure, the client has no token. */
+enum kluis_status rest_log_in(struct rest *r, unsigned timeout_ms);
 /* Performs an operation, and returns the status that libkluis has for the last response. Blocks for
  * up to timeout_ms. */
 enum kluis_status rest_call(struct rest *r, const char *vault, unsigned timeout_ms,

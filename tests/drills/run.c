@@ -183,9 +183,8 @@ struct cluster_options drill_options(const struct drill *d)
     return o;
 }
 
-static void make_cluster(struct drill *d)
+static void make_cluster(struct drill *d, struct cluster_options o)
 {
-    struct cluster_options o = drill_options(d);
     const char *base = getenv("TMPDIR");
     char dir[200];
     char mark[256];
@@ -279,17 +278,17 @@ static void settle(struct drill *d)
 
 /* ---- one, and many ---- */
 
-static void open_cluster(struct drill *d)
+void drill_open(struct drill *d, struct cluster_options o)
 {
     (void)fflush(stdout); /* The name of the drill comes before any error. */
     d->site->up();
-    make_cluster(d);
+    make_cluster(d, o);
     if (d->site->warn != NULL) {
         d->site->warn();
     }
 }
 
-static void close_cluster(struct drill *d, bool keep)
+void drill_close(struct drill *d, bool keep)
 {
     char mark[512];
 
@@ -398,9 +397,9 @@ void drill_run(struct drill *d)
     d->small_disks = d->kind->small_disks;
     d->disk_mib = d->small_disks == DRILL_ALL_NODES ? LARGE_DISK_MIB : DISK_MIB;
     printf("%s: %s\n", d->kind->name, d->kind->what);
-    open_cluster(d);
+    drill_open(d, drill_options(d));
     run_on_cluster(d);
-    close_cluster(d, !d->passed);
+    drill_close(d, !d->passed);
 }
 
 static void sample(struct soak *s, const struct drill *d)
@@ -502,7 +501,7 @@ void drill_soak(struct soak *s)
     s->base.disk_faults = true;
     s->base.small_disks = DRILL_ALL_NODES;
     s->base.disk_mib = LARGE_DISK_MIB;
-    open_cluster(&s->base);
+    drill_open(&s->base, drill_options(&s->base));
     s->base.maintenance = maintenance_new(s->base.cluster, s->base.pairs);
     lines = s->base.pairs ? divert_output(&s->base) : NULL;
     s->samples_n = 0; /* of this cluster */
@@ -518,7 +517,7 @@ void drill_soak(struct soak *s)
             sample(s, d);
         }
     }
-    close_cluster(&s->base, failed && s->keep);
+    drill_close(&s->base, failed && s->keep);
     if (lines != NULL) {
         (void)fclose(lines);
     }

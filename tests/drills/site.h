@@ -23,6 +23,9 @@
     "*.vault." DRILL_DOMAIN ",login." DRILL_DOMAIN ",management." DRILL_DOMAIN                     \
     ",graph." DRILL_DOMAIN
 
+/* The addresses of the client hosts and of the balancers. */
+#define SITE_CLIENT_HOSTS "10.89.1.100 10.89.2.100 10.89.1.50 10.89.2.50"
+
 enum {
     SITE_WEST,
     SITE_EAST,

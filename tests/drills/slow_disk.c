@@ -33,7 +33,7 @@ enum { PATH_LEN = 512, POLL_MS = 10, SYSCALL_ARGUMENTS = 6 };
 static struct slow_disks *disks;   /* NULL if the process does not belong to a drill. */
 static char data_prefix[PATH_LEN]; /* The path of a data directory without its number. */
 
-__attribute__((constructor)) static void map_control_file(void)
+void *slow_disk_map(const char *name, size_t len)
 {
     const char *dir = getenv(SLOW_DISK_VARIABLE);
     char path[PATH_LEN];
@@ -41,17 +41,24 @@ __attribute__((constructor)) static void map_control_file(void)
     int fd;
 
     if (dir == NULL) {
-        return;
+        return NULL;
     }
-    (void)snprintf(data_prefix, sizeof data_prefix, "%s/data", dir);
-    (void)snprintf(path, sizeof path, "%s/" SLOW_DISK_FILE, dir);
+    (void)snprintf(path, sizeof path, "%s/%s", dir, name);
     fd = open(path, O_RDWR | O_CLOEXEC);
     if (fd < 0) {
-        return;
+        return NULL;
     }
-    mapped = mmap(NULL, sizeof *disks, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
-    disks = mapped == MAP_FAILED ? NULL : mapped;
+    mapped = mmap(NULL, len, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
     (void)close(fd);
+    return mapped == MAP_FAILED ? NULL : mapped;
+}
+
+__attribute__((constructor)) static void map_control_file(void)
+{
+    const char *dir = getenv(SLOW_DISK_VARIABLE);
+
+    (void)snprintf(data_prefix, sizeof data_prefix, "%s/data", dir == NULL ? "" : dir);
+    disks = slow_disk_map(SLOW_DISK_FILE, sizeof *disks);
 }
 
 /* Returns the C library's syscall(). Other libraries may need it before the constructor has run. */

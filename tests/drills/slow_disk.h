@@ -12,6 +12,7 @@
 #define KL_SLOW_DISK_H
 
 #include <stdatomic.h>
+#include <stddef.h>
 #include <stdint.h>
 
 #define SLOW_DISK_LIBRARY  "libkluis-slow-disk.so"
@@ -25,5 +26,8 @@ struct slow_disks {
     _Atomic uint32_t delay_ms[SLOW_DISKS]; /* Set by the runner; may be SLOW_DISK_HUNG. */
     _Atomic uint32_t delayed[SLOW_DISKS];  /* The nodes count the delayed operations here. */
 };
+
+/* Maps a control file into a process that has loaded the library. Returns NULL if there is none. */
+void *slow_disk_map(const char *name, size_t len);
 
 #endif

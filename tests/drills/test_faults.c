@@ -19,6 +19,8 @@ TEST(pairs, majority_needs_three_healthy_nodes_that_reach_each_other)
     CHECK(phase_of("link-drops-jumbo+witness-link-cut").majority);
     CHECK(phase_of("link-slow+dns-silent").majority);
     CHECK(!phase_of("home-lost+witness-lost").majority);
+    CHECK(phase_of("home-paused+link-slow").majority);
+    CHECK(!phase_of("home-paused+witness-lost").majority);
     CHECK(!phase_of("pair-lost+link-one-way").majority);
     CHECK(!phase_of("link-narrow+witness-lost").majority);
     CHECK(!phase_of("all-disks-full+clock-all").majority);
