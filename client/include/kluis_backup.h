@@ -64,7 +64,7 @@ struct kluis_backup_options { /* NULL or all zero selects the defaults. */
     void *arg; /* passed to `progress` and `made` */
     /* Makes a restore create a temporary vault: it has no purge protection, no purge approvals, no
      * backup schedule and the shortest retention. It keeps the original's firewall and permission
-     * model. */
+     * model, but gets none of its access policies. */
     bool scratch;
 };
 
@@ -80,8 +80,10 @@ KLUIS_API enum kluis_status kluis_vault_backup(struct kluis_client *client, cons
                                                struct kluis_backup **out);
 
 /* Restores a backup file into an empty vault, and blocks until it is complete. `vault` is NULL
- * for the original name. A missing vault is created with the original settings. An existing
- * vault keeps its settings and access policies, and gains the backup's policies. All objects
+ * for the original name. An existing vault keeps its settings and access policies. A missing
+ * vault is created with those of the backup, less the access that the original has withdrawn. If
+ * the original is gone, a backup with access policies or firewall rules needs an existing vault or
+ * KLUIS_CALL_WITH_ACCESS, and gives KLUIS_NOT_ALLOWED otherwise. All objects
  * become visible together at the end. After a failure, a later call within a day resumes the
  * restore. Returns KLUIS_NOT_ALLOWED if the vault is not empty, is less protected than the
  * original or is receiving another backup, and a KLUIS_BLOB_* status if the file is truncated,

@@ -55,6 +55,9 @@ KLUIS_API enum kluis_status kluis_open_with(const struct kluis_open_options *opt
  * policy must have not_exportable. The certificate then stays a CA, with or without this flag. With
  * kluis_certificate_set_policy_ex(), the flag requires a CA. */
 #define KLUIS_CALL_CA UINT64_C(32)
+/* Makes kluis_vault_restore_ex() give a new vault all access policies and firewall rules of the
+ * backup, including those that were withdrawn since. */
+#define KLUIS_CALL_WITH_ACCESS UINT64_C(4096)
 
 /*
  * The options of one call, which the functions below and the asynchronous key operations take as
@@ -166,6 +169,13 @@ KLUIS_API enum kluis_status kluis_issuer_update_ex(struct kluis_client *client, 
                                                    const struct kluis_issuer_update *update,
                                                    const struct kluis_call_options *call,
                                                    uint32_t timeout_ms, struct kluis_issuer **out);
+
+/* Works like kluis_vault_restore(). Accepts KLUIS_CALL_WITH_ACCESS. */
+KLUIS_API enum kluis_status kluis_vault_restore_ex(struct kluis_client *client, const char *path,
+                                                   const char *vault,
+                                                   const struct kluis_backup_options *options,
+                                                   const struct kluis_call_options *call,
+                                                   struct kluis_vault **out);
 
 /* Works like kluis_vault_create_with(). Accepts `firewall`. */
 KLUIS_API enum kluis_status kluis_vault_create_ex(struct kluis_client *client, const char *name,

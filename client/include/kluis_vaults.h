@@ -11,7 +11,7 @@ extern "C" {
 #endif
 
 /* A vault's firewall. The settings are case-insensitive. In a request, NULL leaves a setting as it
- * is. */
+ * is, but a request that gives rules sets "Deny" unless a default action was ever chosen. */
 struct kluis_firewall {
     const char *default_action;        /* "Allow" or "Deny", for addresses that match no rule */
     const char *bypass;                /* "AzureServices" admits trusted services, or "None" */

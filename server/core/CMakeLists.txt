@@ -7,7 +7,7 @@ kluis_library(kl_core
   move/batch.c move/departed.c move/events.c move/expiring.c move/fence.c
   move/gate.c move/kinds.c move/next.c move/records.c move/steps.c move/table.c
   query/due.c query/list.c query/query.c query/resurrected.c query/size.c query/topology.c
-  records/events.c records/feed.c
+  records/conditions.c records/events.c records/feed.c
   records/firewall.c records/object.c records/store_keys.c records/tags.c records/txn.c
   records/txn_scan.c records/usage.c records/version.c records/webhooks.c records/wrapped.c
   records/item_kind.c apply/cleanup.c query/expired.c)

@@ -186,4 +186,7 @@ extern const struct kl_gate_route kl_secret_routes[], kl_key_routes[], kl_certif
     kl_lifecycle_routes[], kl_arm_routes[], kl_deployment_routes[], kl_login_routes[],
     kl_graph_routes[], kl_audit_routes[], kl_portal_routes[], kl_crl_routes[];
 
+/* How often a PATCH reads and writes again because another request has changed the same thing. */
+enum { KL_PATCH_TRIES_MAX = 16 };
+
 #endif

@@ -20,7 +20,8 @@ void kl_portal_preflight(struct kl_exchange *x)
     kl_gate_answer(
         x, 204,
         "Access-Control-Allow-Methods: GET, PUT, POST, PATCH, DELETE\r\n"
-        "Access-Control-Allow-Headers: Authorization, Content-Type, x-ms-client-request-id\r\n"
+        "Access-Control-Allow-Headers: Authorization, Content-Type, x-ms-client-request-id, "
+        "If-Match\r\n"
         "Access-Control-Max-Age: 600\r\n",
         NULL);
 }

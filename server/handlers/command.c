@@ -109,6 +109,8 @@ enum kl_status kl_result_open(struct kl_call *call, enum kl_status status, struc
     if (st == KL_NOT_FOUND && result->field != NULL && strcmp(result->field, "version") == 0) {
         st = kl_call_reason(call, KL_REASON_VERSION_NOT_FOUND,
                             kl_call_field(call, st, "version", "no such version of this object"));
+    } else if (st == KL_CONDITION_FAILED) {
+        st = kl_call_field(call, st, result->field, KL_CHANGED_SINCE_READ);
     } else if (result->field != NULL && strcmp(result->field, KL_MOVE_FIELD_MOVING) == 0) {
         st = kl_call_field(call, st, "vault",
                            "the vault is being moved; wait with kluis vault move-status --wait, or "

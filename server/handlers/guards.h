@@ -26,6 +26,8 @@
  *   If the purge is then refused, the revocation stays and can be lifted.
  * - The target of a restore has the source's purge protection and approvals. Neither setting can be
  *   lowered.
+ * - A restore grants nothing that the backed-up vault has withdrawn. The call that ends the restore
+ *   reads that vault.
  * - The vault's firewall admits the caller; the target of a restore has a closed firewall if the
  *   source had. The check reads the group's current state, so a change holds for every later call.
  *   A caller that opens the target during a restore could also open it afterwards.

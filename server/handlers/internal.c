@@ -6,6 +6,7 @@
 #include "server/core/move/move.h"
 #include "server/handlers/access/orphans.h"
 #include "server/handlers/access/principals.h"
+#include "server/handlers/backup/original.h"
 #include "server/raft/group/assignment_index.h"
 
 #include <openssl/evp.h>
@@ -274,6 +275,7 @@ static enum kl_status find_shown(struct kl_call *call, Kluis__Store__VaultRecord
 
 enum kl_status kl_plan_internal_show_vault(struct kl_call *call, struct kl_plan *plan)
 {
+    const Kluis__V1__ShowVaultRequest *req = (const void *)call->request;
     Kluis__V1__ShowVaultResponse *r = kl_response(call);
     Kluis__Store__VaultRecord *vault = NULL;
     struct kl_bytes packed = {NULL, 0};
@@ -287,5 +289,8 @@ enum kl_status kl_plan_internal_show_vault(struct kl_call *call, struct kl_plan 
     vault->wrapped_key.len = 0;
     st = kl_arena_pack(call->arena, &vault->base, &packed);
     r->vault = kl_pb_data(packed);
-    return st;
+    if (st != KL_OK || !req->with_policies) {
+        return st;
+    }
+    return kl_original_show_policies(call, kl_pb_view(vault->vault_id), r);
 }

@@ -354,3 +354,13 @@ enum kl_status kl_plan_gone(struct kl_call *call, const char *field, const char 
     *plan = (struct kl_plan){.step = KL_STEP_WAIT, .start = kl_start_propagation, .then = answer};
     return kl_response(call) == NULL ? KL_NO_MEMORY : KL_OK;
 }
+
+enum kl_status kl_item_check_time(struct kl_call *call, const struct kl_item *item,
+                                  uint64_t updated_ms)
+{
+    if (updated_ms == 0 || (item->record != NULL && item->record->updated_ms == updated_ms) ||
+        kl_call_is_retry(call)) {
+        return KL_OK;
+    }
+    return kl_call_field(call, KL_CONDITION_FAILED, "if_updated_ms", KL_CHANGED_SINCE_READ);
+}

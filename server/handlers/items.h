@@ -101,6 +101,10 @@ KL_MUST_USE enum kl_status kl_plan_gone(struct kl_call *call, const char *field,
 /* Returns true if the call is a retry of an applied request, which means that the call itself
  * deleted the missing item. */
 bool kl_call_is_retry(struct kl_call *call);
+/* Returns KL_CONDITION_FAILED unless `updated_ms` is 0, the item exists and has that time, or the
+ * call is a retry. kl_item_put() then checks that the item is still the same. */
+KL_MUST_USE enum kl_status kl_item_check_time(struct kl_call *call, const struct kl_item *item,
+                                              uint64_t updated_ms);
 /* The `then` callback for kl_item_put() and kl_item_delete() when the response is already filled
  * in. Plans the call again if the item has changed since it was read. */
 enum kl_status kl_item_done(struct kl_call *call, enum kl_status status, struct kl_bytes packed,

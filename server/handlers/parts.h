@@ -93,6 +93,9 @@ KL_MUST_USE enum kl_status kl_plan_remote(const struct kl_method *method, uint16
                                           const ProtobufCMessage *request, kl_then_fn then,
                                           struct kl_plan *plan);
 
+/* The explanation of KL_CONDITION_FAILED for an outdated ETag or previous value. */
+#define KL_CHANGED_SINCE_READ "another request changed it after it was read; read it again"
+
 /*
  * Decodes the outcome of a proposal. Returns the error if the proposal failed or the state machine
  * refused the command, and records the refused field. *out is in the call's arena.

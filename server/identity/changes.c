@@ -59,6 +59,11 @@ void kl_changes_of_vault(struct kl_changes *c, const char *vault, ProtobufCBinar
     c->op.vault_id = vault_id;
 }
 
+void kl_changes_if_match(struct kl_changes *c, const char *etag)
+{
+    c->op.if_match = kl_pb_text(etag);
+}
+
 /* Appends a change of an item, with a packed copy of `value`. On failure it stores the error in
  * c->st and returns NULL. */
 static struct change *add(struct kl_changes *c, uint32_t kind, const char *name,

@@ -84,6 +84,8 @@ void kl_changes_free(struct kl_changes *changes);
  * borrowed until the command is packed. */
 void kl_changes_of_vault(struct kl_changes *changes, const char *vault,
                          ProtobufCBinaryData vault_id);
+/* Applies the changes only if the vault has this ETag, which is borrowed; "" = always. */
+void kl_changes_if_match(struct kl_changes *changes, const char *etag);
 /* Adds a change that replaces `old`, the record that was read, with `value`; `old` is NULL for a
  * new item. The value is packed at once. kl_changes_command() reports any error. */
 void kl_changes_put(struct kl_changes *changes, enum kl_item_kind kind, const char *name,

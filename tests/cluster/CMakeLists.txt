@@ -103,6 +103,7 @@ endfunction()
 
 foreach(script
     access/access_report access/containment access/firewall access/issuers access/removed_credential
+    access/vault_settings
     access/revoked_tokens
     audit/audit_history audit/audit_repeats audit/audit_search
     backup/archive backup/archive_model backup/later_recovery

@@ -145,6 +145,10 @@ int kl_cli_vault_restore(struct kl_cli *cli)
     if (code != KL_CLI_OK) {
         return code;
     }
+    if (cli->args.given[KL_OPT_RESTORE_OBJECTS] && cli->args.given[KL_OPT_WITH_ACCESS]) {
+        return kl_cli_complain(cli, KL_CLI_USAGE,
+                               "--objects restores no access, so omit --with-access");
+    }
     if (cli->args.given[KL_OPT_RESTORE_OBJECTS]) {
         return kl_cli_restore_objects(cli);
     }

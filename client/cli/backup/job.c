@@ -210,15 +210,23 @@ enum kluis_status kl_cli_job_backup(struct kl_cli *cli, const char *vault, const
     return st;
 }
 
+struct kluis_call_options kl_cli_restore_options(const struct kl_cli *cli)
+{
+    return (struct kluis_call_options){
+        .size = sizeof(struct kluis_call_options),
+        .flags = cli->args.given[KL_OPT_WITH_ACCESS] ? KLUIS_CALL_WITH_ACCESS : 0};
+}
+
 enum kluis_status kl_cli_job_restore(struct kl_cli *cli, const char *path, const char *vault,
                                      const struct kluis_backup_options *options,
                                      struct kluis_vault **out)
 {
+    const struct kluis_call_options call = kl_cli_restore_options(cli);
     struct transfer t;
     enum kluis_status st;
 
     transfer_begin(&t, cli, options);
-    st = kluis_vault_restore(cli->client, path, vault, &t.options, out);
+    st = kluis_vault_restore_ex(cli->client, path, vault, &t.options, &call, out);
     if (st != KLUIS_OK && kl_cli_job_cancelled(&t.job)) {
         report_cancel(
             cli, kluis_vault_restore_cancel(cli->client, path, vault),

@@ -224,6 +224,7 @@ static int rehearse(struct kl_cli *cli, const char *path, json_t *all)
     struct rehearsal r = {.cli = cli, .code = KL_CLI_OK};
     const struct kluis_backup_options options = {
         .progress = restored, .made = made, .arg = &r, .scratch = true};
+    const struct kluis_call_options call = kl_cli_restore_options(cli);
     struct kluis_backup *backup = NULL;
     uint32_t id[2];
     enum kluis_status st;
@@ -237,7 +238,7 @@ static int rehearse(struct kl_cli *cli, const char *path, json_t *all)
                    id[1] & 0xffff);
     r.progress = kl_cli_progress_start(cli, "rehearsing");
     kl_cli_job_begin(&r.job, cli);
-    st = kluis_vault_restore(cli->client, path, r.vault, &options, NULL);
+    st = kluis_vault_restore_ex(cli->client, path, r.vault, &options, &call, NULL);
     st = st == KLUIS_OK ? kluis_backup_verify(cli->client, path, check_object, &r, &backup) : st;
     kl_cli_progress_end(r.progress);
     if (kl_cli_job_cancelled(&r.job)) {

@@ -319,9 +319,17 @@ static size_t rules_of(const struct kluis_vault *vault)
     return vault->firewall == NULL ? 0 : vault->firewall->ip_rules_n;
 }
 
+static bool is_open(const struct kluis_vault *vault)
+{
+    return vault->firewall == NULL ||
+           (strcasecmp(vault->firewall->default_action, "Allow") == 0 &&
+            strcasecmp(vault->firewall->public_network_access, "Disabled") != 0);
+}
+
+/* Warns after rules were given to a vault whose default action was set to Allow. */
 static void warn_if_open(struct kl_cli *cli, const struct kluis_vault *vault)
 {
-    if (rules_of(vault) != 0 && strcasecmp(vault->firewall->default_action, "Allow") == 0) {
+    if (rules_of(vault) != 0 && is_open(vault)) {
         kl_cli_warn(cli,
                     "kluis: warning: the rules have no effect while the default action is Allow; "
                     "run kluis vault update --name %s --default-action Deny\n",
@@ -329,27 +337,60 @@ static void warn_if_open(struct kl_cli *cli, const struct kluis_vault *vault)
     }
 }
 
-/* Reports a rule of the vault that covers one of the ranges that were to be removed. */
-static int check_removed(struct kl_cli *cli, const struct kluis_vault *vault,
-                         const struct kluis_firewall *removed)
-{
-    for (size_t i = 0; i < removed->ip_rules_n; i++) {
-        for (size_t k = 0; k < rules_of(vault); k++) {
-            const char *text = vault->firewall->ip_rules[k];
-            struct kl_ip_range range, rule;
+enum overlap { SAME = 1, WIDER = 2, NARROWER = 4 };
 
-            if (kl_ip_range_parse(kl_bytes_str(removed->ip_rules[i]), &range) == KL_OK &&
-                kl_ip_range_parse(kl_bytes_str(text), &rule) == KL_OK &&
-                rule.prefix <= range.prefix && kl_ip_range_contains(&rule, &range.first)) {
-                return kl_cli_complain(
-                    cli, KL_CLI_PARTIAL,
-                    "the rule %s still admits %s; replace it with narrower rules", text,
-                    removed->ip_rules[i]);
-            }
+/* Returns a rule of the vault that relates to the range in one of the ways in `wanted`, or NULL. */
+static const char *find_rule(const struct kluis_vault *vault, const char *text, unsigned wanted)
+{
+    struct kl_ip_range range, rule;
+
+    if (kl_ip_range_parse(kl_bytes_str(text), &range) != KL_OK) {
+        return NULL;
+    }
+    for (size_t i = 0; i < rules_of(vault); i++) {
+        const char *each = vault->firewall->ip_rules[i];
+
+        if (kl_ip_range_parse(kl_bytes_str(each), &rule) == KL_OK &&
+            (kl_ip_range_contains(&rule, &range.first) ||
+             kl_ip_range_contains(&range, &rule.first)) &&
+            (wanted & (rule.prefix == range.prefix  ? SAME
+                       : rule.prefix < range.prefix ? WIDER
+                                                    : NARROWER)) != 0) {
+            return each;
         }
     }
-    kl_cli_warn(cli, "kluis: warning: a given range is not a rule of the vault; run kluis vault "
-                     "network-rule list\n");
+    return NULL;
+}
+
+/* Reports a rule that still admits addresses that were to be removed. Narrower rules may replace a
+ * removed one, so they count only for a range that was no rule. */
+static int check_removed(struct kl_cli *cli, const struct kluis_vault *before,
+                         const struct kluis_vault *after, const struct kluis_firewall *removed)
+{
+    bool unknown = false;
+
+    for (size_t i = 0; i < removed->ip_rules_n; i++) {
+        const char *range = removed->ip_rules[i];
+        const bool was_rule = find_rule(before, range, SAME) != NULL;
+        const char *wider = find_rule(after, range, WIDER);
+        const char *narrower = was_rule ? NULL : find_rule(after, range, NARROWER);
+
+        if (wider != NULL) {
+            return kl_cli_complain(cli, KL_CLI_PARTIAL,
+                                   "the rule %s still admits %s; replace it with narrower rules",
+                                   wider, range);
+        }
+        if (narrower != NULL) {
+            return kl_cli_complain(cli, KL_CLI_PARTIAL,
+                                   "the rule %s still admits a part of %s; remove that rule too",
+                                   narrower, range);
+        }
+        unknown = unknown || !was_rule;
+    }
+    if (unknown) {
+        kl_cli_warn(cli, "kluis: warning: a given range is not a rule of the vault; run kluis "
+                         "vault network-rule list\n");
+    }
     return KL_CLI_OK;
 }
 
@@ -359,22 +400,23 @@ static int change_rules(struct kl_cli *cli, uint64_t flags)
     const char *name = cli->args.text[KL_OPT_NAME];
     struct kluis_firewall firewall;
     const struct kluis_call_options call = firewall_of(cli, KL_OPT_IP_ADDRESS, flags, &firewall);
-    struct kluis_vault *vault = NULL;
-    enum kluis_status st = kluis_vault_get(cli->client, name, 0, &vault);
-    const int code = st == KLUIS_OK ? check_place(cli, vault) : kl_cli_failed(cli, st);
-    const size_t before = st == KLUIS_OK ? rules_of(vault) : 0;
+    struct kluis_vault *before = NULL, *vault = NULL;
+    enum kluis_status st = kluis_vault_get(cli->client, name, 0, &before);
+    const int code = st == KLUIS_OK ? check_place(cli, before) : kl_cli_failed(cli, st);
 
-    kluis_vault_free(vault);
-    vault = NULL;
-    if (code != KL_CLI_OK) {
+    if (st != KLUIS_OK || code != KL_CLI_OK) {
+        kluis_vault_free(before);
         return code;
     }
     st = kluis_vault_update_ex(cli->client, name, &nothing, NULL, &call, 0, &vault);
-    if (st == KLUIS_OK && flags == 0) {
+    if (st == KLUIS_OK && flags != 0) {
+        cli->shortfall = check_removed(cli, before, vault, &firewall);
+    } else if (st == KLUIS_OK && is_open(before) && !is_open(vault)) {
+        kl_cli_warn(cli, "kluis: the vault %s now refuses every address that has no rule\n", name);
+    } else if (st == KLUIS_OK) {
         warn_if_open(cli, vault);
-    } else if (st == KLUIS_OK && rules_of(vault) + firewall.ip_rules_n > before) {
-        cli->shortfall = check_removed(cli, vault, &firewall);
     }
+    kluis_vault_free(before);
     return kl_cli_vault_print(cli, st, vault);
 }
 

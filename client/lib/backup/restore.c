@@ -19,6 +19,7 @@ struct reading {
     const char *path;
     const struct kluis_backup_options *options; /* the options of a restore, or NULL */
     bool name_from_backup;                      /* The caller has not named the target. */
+    bool with_access;                           /* KLUIS_CALL_WITH_ACCESS */
     int fd;
     uint8_t head[KL_ARCHIVE_HEAD_LEN];
     struct kl_backup_sum sum;
@@ -349,67 +350,34 @@ static enum kl_status send_part(const struct reading *r, const char *vault, bool
     return ask_only ? st : name_part(r, st);
 }
 
-/*
- * Copies the old vault's informational properties, such as its SKU, to the new vault. They have no
- * effect, so the restore continues if the caller may not update vaults or the cluster cannot store
- * them.
- */
-static enum kl_status restore_written(struct kluis_client *client, const char *name,
-                                      const Kluis__V1__Vault *old)
+static enum kl_status create(const struct reading *r, const Kluis__V1__VaultCreateRequest *message)
 {
-    Kluis__V1__VaultUpdateRequest message = KLUIS__V1__VAULT_UPDATE_REQUEST__INIT;
-    struct kl_request request = {.method = KL_RPC(Vaults, Update)};
+    struct kl_request request = {.method = KL_RPC(Vaults, CreateFromBackup)};
     ProtobufCMessage *response = NULL;
-    enum kl_status st;
+    enum kl_status st = kl_request_pack(&request, message, KL_CLIENT_REQUEST_MAX);
 
-    message.name = kl_pb_text(name);
-    message.set_written = true;
-    message.n_written = old->n_written;
-    message.written = old->written;
-    kl_route_key('v', name, request.key);
-    st = kl_request_pack(&request, &message, KL_CLIENT_REQUEST_MAX);
+    kl_route_key('v', message->name, request.key);
     if (st == KL_OK) {
-        st = kl_request_run(client, &request, &kluis__v1__vault_update_response__descriptor,
-                            &response);
+        st = kl_request_run(r->client, &request, request.method->response, &response);
+    }
+    if (st == KL_UNIMPLEMENTED) {
+        kl_client_explain("the leader runs an earlier release, which cannot create a vault from a "
+                          "backup; upgrade all nodes, or create the target vault first");
     }
     kl_pb_wipe_free(response, &kl_pb_allocator);
     kl_buf_wipe(&request.payload);
-    return st == KL_FORBIDDEN || st == KL_QUORUM ? KL_OK : st;
+    return st;
 }
 
-/* Creates a vault with the firewall `from`, which may be NULL, so that it is never open. */
-static enum kl_status create_behind(struct kluis_client *client, const char *name,
-                                    const struct kluis_vault_options *options,
-                                    const struct kluis_vault_access *access,
-                                    const Kluis__V1__Firewall *from)
-{
-    struct kluis_firewall firewall = {0};
-    const struct kluis_call_options call = {.size = sizeof call,
-                                            .firewall = from == NULL ? NULL : &firewall};
-
-    if (from != NULL) {
-        firewall = (struct kluis_firewall){
-            .default_action = from->default_action,
-            .bypass = from->bypass,
-            .public_network_access = from->public_network_access,
-            .ip_rules = (const char *const *)from->ip_rules,
-            .ip_rules_n = from->n_ip_rules,
-        };
-    }
-    return (enum kl_status)kluis_vault_create_ex(client, name, options, access, &call, 0, NULL);
-}
-
-/* Creates the target vault with the settings of the backed-up vault. Falls back on the default
- * region if the cluster does not have the original region. */
+/* Has the cluster create the target from the backup, in the original's resource group and region.
+ * Falls back on the default region if the cluster does not have that one. */
 static enum kl_status make_vault(struct reading *r, const char *name,
                                  const struct kluis_backup_options *caller,
                                  struct kl_patience *patience)
 {
-    const bool scratch = caller != NULL && caller->scratch;
+    Kluis__V1__VaultCreateRequest message = KLUIS__V1__VAULT_CREATE_REQUEST__INIT;
+    Kluis__V1__VaultBackupStart start = KLUIS__V1__VAULT_BACKUP_START__INIT;
     const Kluis__V1__Vault *v;
-    struct kluis_vault_options options;
-    struct kluis_vault_access access;
-    struct kluis_tag tags[KL_VAULT_TAGS_MAX];
     ProtobufCMessage *answer = NULL;
     enum kl_status st = next_part(r);
 
@@ -418,38 +386,23 @@ static enum kl_status make_vault(struct reading *r, const char *name,
         return st;
     }
     v = ((const Kluis__V1__BackupCheckResponse *)answer)->vault;
-    if (v == NULL || v->n_tags > KL_VAULT_TAGS_MAX) {
+    if (v == NULL) {
         kl_pb_wipe_free(answer, &kl_pb_allocator);
         return KL_PROTOCOL;
     }
-    kl_result_tags(v->tags, v->n_tags, tags);
-    options = (struct kluis_vault_options){
-        .subscription = v->subscription,
-        .resource_group = v->resource_group,
-        .location = v->location,
-        .retention_days = scratch ? KL_RETENTION_DAYS_MIN : v->retention_days,
-        .purge_protection = v->purge_protection && !scratch,
-        .tags = tags,
-        .tags_n = v->n_tags,
-    };
-    access = (struct kluis_vault_access){.role_based = v->role_based,
-                                         .purge_approvals = scratch ? 0 : v->purge_approvals};
-    st = create_behind(r->client, name, &options, &access, v->firewall);
+    start.head = kl_pb_bytes(r->head, sizeof r->head);
+    start.first_part = kl_pb_bytes(r->part.ptr, r->part.len);
+    start.scratch = caller != NULL && caller->scratch;
+    start.with_access = r->with_access;
+    message.name = kl_pb_text(name);
+    message.subscription = v->subscription;
+    message.resource_group = v->resource_group;
+    message.location = v->location;
+    message.backup = &start;
+    st = create(r, &message);
     if (st == KL_INVALID_ARGUMENT && strcmp(kluis_last_field(), "location") == 0) {
-        options.location = NULL;
-        st = create_behind(r->client, name, &options, &access, v->firewall);
-    }
-    if (st == KL_OK && v->n_written != 0 && !scratch) {
-        st = restore_written(r->client, name, v);
-    }
-    if (st == KL_OK && v->version_deletion) {
-        st = (enum kl_status)kluis_vault_set_version_deletion(r->client, name, true, 0, NULL);
-    }
-    if (st == KL_OK && v->backup != NULL && !scratch) {
-        const struct kluis_backup_schedule schedule = {
-            .every_s = v->backup->every_s, .first_s = v->backup->first_s, .keep = v->backup->keep};
-
-        st = (enum kl_status)kluis_vault_schedule_backup(r->client, name, &schedule, 0, NULL);
+        message.location = kl_pb_text("");
+        st = create(r, &message);
     }
     if (st == KL_OK && caller != NULL && caller->made != NULL) {
         caller->made(caller->arg, name);
@@ -504,12 +457,14 @@ static enum kl_status bring_back(struct reading *r, const char *vault,
 }
 
 static enum kl_status restore(struct kluis_client *client, const char *path, const char *vault,
-                              const struct kluis_backup_options *options, struct kluis_vault **out)
+                              const struct kluis_backup_options *options, uint64_t flags,
+                              struct kluis_vault **out)
 {
     struct reading r = {.client = client,
                         .path = path,
                         .options = options,
                         .name_from_backup = vault == NULL,
+                        .with_access = (flags & KLUIS_CALL_WITH_ACCESS) != 0,
                         .fd = -1,
                         .part = KL_BUF(0)};
     enum kl_status st = kl_require(client, "client");
@@ -527,7 +482,20 @@ enum kluis_status kluis_vault_restore(struct kluis_client *client, const char *p
 {
     KL_USE_CLIENT(client);
     kl_begin();
-    return kl_finish(restore(client, path, vault, options, out));
+    return kl_finish(restore(client, path, vault, options, 0, out));
+}
+
+enum kluis_status kluis_vault_restore_ex(struct kluis_client *client, const char *path,
+                                         const char *vault,
+                                         const struct kluis_backup_options *options,
+                                         const struct kluis_call_options *call,
+                                         struct kluis_vault **out)
+{
+    KL_USE_CLIENT(client);
+    struct kluis_call_options own;
+    const enum kl_status st = kl_begin_explicit(call, KLUIS_CALL_WITH_ACCESS, &own);
+
+    return kl_finish(st == KL_OK ? restore(client, path, vault, options, own.flags, out) : st);
 }
 
 /* ---- cancelling a restore ---- */

@@ -77,6 +77,7 @@ static enum kl_status change_in(const struct kluis_call_options *options,
 
     to->replace_ip_rules = (options->flags & KLUIS_CALL_REPLACE_IP_RULES) != 0;
     if ((options->flags & KLUIS_CALL_REMOVE_IP_RULES) == 0) {
+        to->deny_by_default = to->settings->n_ip_rules != 0;
         return st;
     }
     if (to->replace_ip_rules) {
@@ -112,6 +113,9 @@ static enum kl_status create(struct kluis_client *client, const char *name,
         request.method = KL_RPC(Vaults, CreateWithFirewall);
         message.firewall = &firewall;
         st = firewall_in(call->firewall, &firewall);
+        if (firewall.n_ip_rules != 0 && firewall.default_action[0] == '\0') {
+            firewall.default_action = kl_pb_text("Deny");
+        }
     }
     if (st == KL_OK) {
         st = kl_tags_in(o->tags, o->tags_n, KL_VAULT_TAGS_MAX, &tags);

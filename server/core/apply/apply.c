@@ -105,7 +105,9 @@ static enum kl_status dispatch(struct kl_txn *txn, const Kluis__Log__Command *cm
     if (needs > level && cmd->op_case != KLUIS__LOG__COMMAND__OP_LEVEL_RAISE) {
         return kl_refuse(out, KL_UNIMPLEMENTED, NULL);
     }
-    if (len > row->command_max) {
+    /* From level 20 on, a swap can carry all access policies of its vault. */
+    if (len > row->command_max &&
+        (cmd->op_case != KLUIS__LOG__COMMAND__OP_VAULT_SWAP || level < KL_LEVEL_20)) {
         return kl_refuse(out, KL_INVALID_ARGUMENT, NULL);
     }
     if (row->needs_group) {
@@ -151,6 +153,7 @@ static enum kl_status pack_outcome(struct kl_txn *txn, const struct kl_outcome *
         r.vault = &vault;
     }
     r.count = out->count;
+    r.etag = out->etag == NULL ? r.etag : out->etag;
     r.move = (Kluis__Log__MoveState *)(uintptr_t)out->move;
     packed->len = kluis__log__command_result__get_packed_size(&r);
     p = kl_arena_alloc(&txn->arena, packed->len + 1);

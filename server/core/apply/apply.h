@@ -26,6 +26,7 @@ struct kl_outcome {
     const Kluis__Store__VaultRecord *vault;
     uint32_t count;
     const Kluis__Log__MoveState *move;
+    char *etag;
 };
 
 /* Records a refusal in *out. Always returns KL_OK, because a refusal is not a fault. */
@@ -35,6 +36,12 @@ static inline enum kl_status kl_refuse(struct kl_outcome *out, enum kl_status st
     *out = (struct kl_outcome){.status = status, .field = field};
     return KL_OK;
 }
+
+/* Refuses a command with KL_CONDITION_FAILED, in out->status, unless `if_match` is empty or is the
+ * vault's ETag. */
+KL_MUST_USE enum kl_status kl_vault_check_etag(struct kl_txn *txn,
+                                               const Kluis__Store__VaultRecord *vault,
+                                               const char *if_match, struct kl_outcome *out);
 
 typedef enum kl_status (*kl_apply_fn)(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                       struct kl_outcome *out);

@@ -57,6 +57,9 @@
  *   vault, and the command carries the vault's id.
  * - The backup of an RBAC vault is restored into an RBAC vault. The staged restore records this
  *   requirement, and its last command checks it.
+ * - A vault, or a version's tags and dates, are as the caller of a conditional write has seen them.
+ *   The command carries the vault's ETag, or the previous values.
+ * - A certificate's policy is the one to which a PATCH was applied. The command carries its time.
  * - A backup was not revoked during its restore. The command carries the restore fence.
  * - An access policy, issuer, principal, role or other item is the one that was read. The command
  *   carries the item's id. This also covers turning off "not deletable".

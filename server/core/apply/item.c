@@ -155,7 +155,7 @@ static enum kl_status find_owner(struct kl_txn *txn, const Kluis__Log__ItemsChan
                                                !kl_pb_eq(vault->vault_id, op->vault_id)))) {
         return kl_refuse(out, KL_VAULT_NOT_FOUND, NULL);
     }
-    return st;
+    return st == KL_OK ? kl_vault_check_etag(txn, vault, op->if_match, out) : st;
 }
 
 /* Refuses a new item if its owner has reached the kind's limit since the command was planned. */

@@ -12,6 +12,7 @@
 #include "server/core/apply/guard.h"
 #include "server/core/apply/pending.h"
 #include "server/core/move/apply.h"
+#include "server/core/records/conditions.h"
 
 #include <assert.h>
 
@@ -436,6 +437,9 @@ enum kl_status kl_apply_object_update(struct kl_txn *txn, const Kluis__Log__Comm
     }
     if (st != KL_OK || version == NULL) {
         return st;
+    }
+    if (!kl_update_is_current(op, version->meta)) {
+        return kl_refuse(out, KL_CONDITION_FAILED, "previous");
     }
     toggles = op->set_enabled && !op->enabled != !version->meta->attributes->enabled;
     merge_update(op, version->meta);

@@ -64,6 +64,10 @@ enum kl_status kl_apply_object_policy(struct kl_txn *txn, const Kluis__Log__Comm
     if (kl_changes_authority(op->certificate, t.object->certificate)) {
         return kl_refuse(out, KL_CHANGED, NULL);
     }
+    if (op->if_updated_ms != 0 && t.object->certificate != NULL &&
+        t.object->certificate->updated_ms != op->if_updated_ms) {
+        return kl_refuse(out, KL_CONDITION_FAILED, "if_updated_ms");
+    }
     if (op->request_deleted.len != 0) {
         if (!kl_pb_eq(op->request_deleted, t.object->current_version)) {
             return kl_refuse(out, KL_CHANGED, NULL);

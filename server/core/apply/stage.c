@@ -12,6 +12,7 @@
 
 #include "server/core/core.h"
 #include "server/core/records/feed.h"
+#include "server/core/records/firewall.h"
 
 enum kl_status kl_apply_state_pin(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                   struct kl_outcome *out)
@@ -575,6 +576,51 @@ static enum kl_status keep_policies(struct kl_txn *txn, const Kluis__Log__VaultS
     return KL_OK;
 }
 
+static const char *check_swap(const Kluis__Log__VaultSwap *op)
+{
+    if (!kl_is_id(op->vault_id) || !kl_is_id(op->staged_id)) {
+        return "vault";
+    }
+    for (size_t i = 0; i < op->n_narrowed_policies; i++) {
+        const Kluis__Store__ItemRecord *item = op->narrowed_policies[i];
+
+        if (item->kind != KL_ITEM_POLICY || !kl_item_name_valid(false, item->kind, item->name) ||
+            (item->item_id.len != 0 && !kl_is_id(item->item_id)) ||
+            protobuf_c_message_get_packed_size(&item->base) > KL_RECORD_MAX) {
+            return "narrowed_policies";
+        }
+    }
+    return kl_firewall_valid(op->narrowed_firewall) ? NULL : "narrowed_firewall";
+}
+
+/* Removes the access that the backed-up vault has withdrawn. Access that was given to the target
+ * itself stays. */
+static enum kl_status narrow_access(struct kl_txn *txn, const Kluis__Log__VaultSwap *op,
+                                    Kluis__Store__VaultRecord *vault)
+{
+    for (size_t i = 0; i < op->n_narrowed_policies; i++) {
+        const Kluis__Store__ItemRecord *item = op->narrowed_policies[i];
+        const struct kl_key key = kl_key_item(kl_pb_bytes(op->staged_id), item->kind, item->name);
+        struct kl_bytes own;
+        const enum kl_status st =
+            kl_txn_get(txn, kl_key_item(kl_pb_bytes(op->vault_id), item->kind, item->name), &own);
+
+        if (st == KL_NOT_FOUND && item->item_id.len != 0) {
+            kl_txn_store(txn, key, &item->base);
+        } else if (st == KL_NOT_FOUND) {
+            kl_txn_del(txn, key);
+        } else if (st != KL_OK) {
+            return st;
+        }
+    }
+    if (op->narrowed_firewall != NULL && vault->restore_source != NULL &&
+        !vault->restore_source->own_firewall) {
+        vault->firewall = op->narrowed_firewall;
+    }
+    vault->restore_source = NULL;
+    return KL_OK;
+}
+
 /* Gives the merged access policies a new revision, which differs from both the vault's and the
  * backup's. */
 static enum kl_status new_revision(struct kl_txn *txn, const Kluis__Log__VaultSwap *op)
@@ -628,6 +674,43 @@ static enum kl_status wake_authorities(struct kl_txn *txn, const Kluis__Store__V
     return st;
 }
 
+/* Gives the vault the id and the key of the staged content, and stores its record. */
+static enum kl_status adopt(struct kl_txn *txn, const Kluis__Log__VaultSwap *op,
+                            const Kluis__Store__StagedVaultRecord *staged,
+                            Kluis__Store__VaultRecord *vault)
+{
+    Kluis__Store__BackupSchedule *schedule = vault->backup;
+    enum kl_status st = narrow_access(txn, op, vault);
+
+    if (st != KL_OK) {
+        return st;
+    }
+    if (vault->claim_id.len == 0) {
+        vault->claim_id = op->vault_id;
+    }
+    /* The backup's DueRecord is keyed by the vault id, so cancel it and schedule it again. */
+    vault->backup = NULL;
+    st = kl_backup_plan(txn, vault, 0);
+    vault->backup = schedule;
+    vault->vault_id = op->staged_id;
+    st = st == KL_OK ? kl_backup_plan(txn, vault, 0) : st;
+    st = st == KL_OK ? kl_feed_inherit(txn, kl_pb_bytes(op->vault_id), kl_pb_bytes(op->staged_id))
+                     : st;
+    st = st == KL_OK ? wake_authorities(txn, vault, actions_ms(staged)) : st;
+    if (st != KL_OK) {
+        return st;
+    }
+    vault->restored_from = staged->source;
+    vault->restored_ms = txn->time_ms;
+    vault->restore_left_out = staged->left_out == NULL ? 0 : staged->left_out->objects;
+    vault->backup_ms = 0;
+    vault->backup_key_id.len = vault->scheduled_key_id.len = 0;
+    vault->wrapped_key = staged->wrapped_key;
+    vault->updated_ms = txn->time_ms;
+    kl_txn_store(txn, kl_key_vault(vault->name), &vault->base);
+    return KL_OK;
+}
+
 enum kl_status kl_apply_vault_swap(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                    struct kl_outcome *out)
 {
@@ -635,11 +718,11 @@ enum kl_status kl_apply_vault_swap(struct kl_txn *txn, const Kluis__Log__Command
     struct kept kept = {.txn = txn, .st = KL_OK};
     Kluis__Store__StagedVaultRecord staged;
     Kluis__Store__VaultRecord *vault = NULL;
-    Kluis__Store__BackupSchedule *schedule;
+    const char *field = check_swap(op);
     enum kl_status st;
 
-    if (!kl_is_id(op->vault_id) || !kl_is_id(op->staged_id)) {
-        return kl_refuse(out, KL_INVALID_ARGUMENT, "vault");
+    if (field != NULL) {
+        return kl_refuse(out, KL_INVALID_ARGUMENT, field);
     }
     st = find_vault(txn, op->vault, op->vault_id, &vault, out);
     if (st != KL_OK || out->status != KL_OK) {
@@ -669,30 +752,10 @@ enum kl_status kl_apply_vault_swap(struct kl_txn *txn, const Kluis__Log__Command
     garbage_not_at(txn, &staged);
     garbage_at(txn, op->vault_id, txn->time_ms);
     kl_txn_del(txn, kl_key_staged_vault(kl_pb_bytes(op->vault_id)));
-    if (vault->claim_id.len == 0) {
-        vault->claim_id = op->vault_id;
-    }
-    /* The backup's DueRecord is keyed by the vault id, so cancel it and schedule it again. */
-    schedule = vault->backup;
-    vault->backup = NULL;
-    st = kl_backup_plan(txn, vault, 0);
-    vault->backup = schedule;
-    vault->vault_id = op->staged_id;
-    st = st == KL_OK ? kl_backup_plan(txn, vault, 0) : st;
-    st = st == KL_OK ? kl_feed_inherit(txn, kl_pb_bytes(op->vault_id), kl_pb_bytes(op->staged_id))
-                     : st;
-    st = st == KL_OK ? wake_authorities(txn, vault, actions_ms(&staged)) : st;
+    st = adopt(txn, op, &staged, vault);
     if (st != KL_OK) {
         return st;
     }
-    vault->restored_from = staged.source;
-    vault->restored_ms = txn->time_ms;
-    vault->restore_left_out = staged.left_out == NULL ? 0 : staged.left_out->objects;
-    vault->backup_ms = 0;
-    vault->backup_key_id.len = vault->scheduled_key_id.len = 0;
-    vault->wrapped_key = staged.wrapped_key;
-    vault->updated_ms = txn->time_ms;
-    kl_txn_store(txn, kl_key_vault(vault->name), &vault->base);
     kl_event_note(txn, KL_EVENT_PURGED, kl_pb_bytes(op->vault_id), KL_KIND_VAULT, "", NULL);
     kl_event_note(txn, KL_EVENT_RESTORED, kl_pb_bytes(op->staged_id), KL_KIND_VAULT, "", NULL);
     out->vault = vault;

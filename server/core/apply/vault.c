@@ -10,6 +10,7 @@
 
 #include "server/core/core.h"
 #include "server/core/move/apply.h"
+#include "server/core/records/conditions.h"
 #include "server/core/records/firewall.h"
 
 #include <assert.h>
@@ -40,6 +41,10 @@ enum kl_status kl_apply_vault_create(struct kl_txn *txn, const Kluis__Log__Comma
     const char *field = kl_check_vault(vault, kl_log_level(txn));
     enum kl_status st;
 
+    if (field == NULL && vault->restore_source != NULL &&
+        !kl_backup_schedule_valid(vault->backup)) {
+        field = "backup";
+    }
     if (field != NULL) {
         return kl_refuse(out, KL_INVALID_ARGUMENT, field);
     }
@@ -67,10 +72,52 @@ enum kl_status kl_apply_vault_create(struct kl_txn *txn, const Kluis__Log__Comma
     vault->updated_ms = txn->time_ms;
     vault->deleted_ms = 0;
     vault->purge_ms = 0;
+    /* A restore creates a vault with a schedule. Below level 20, its last command starts that. */
+    st = vault->restore_source == NULL ? KL_OK : kl_backup_plan(txn, vault, 0);
+    if (st != KL_OK) {
+        return st;
+    }
     kl_txn_store(txn, kl_key_vault(vault->name), &vault->base);
     kl_event_note(txn, KL_EVENT_CREATED, kl_pb_bytes(vault->vault_id), KL_KIND_VAULT, "", NULL);
     out->vault = vault;
     return KL_OK;
+}
+
+/* Sets *out to the vault's ETag, in the transaction's arena. */
+static enum kl_status etag_of(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault,
+                              char **out)
+{
+    Kluis__Store__ItemRecord *policies = NULL;
+    char *etag = kl_arena_alloc(&txn->arena, KL_VAULT_ETAG_LEN + 1);
+    const enum kl_status st =
+        kl_txn_load(txn, kl_key_item(kl_pb_bytes(vault->vault_id), KL_ITEM_POLICIES, ""),
+                    &kluis__store__item_record__descriptor, &policies);
+
+    if (st != KL_OK && st != KL_NOT_FOUND) {
+        return st;
+    }
+    if (etag == NULL) {
+        return KL_NO_MEMORY;
+    }
+    kl_vault_etag(vault, policies, etag);
+    *out = etag;
+    return KL_OK;
+}
+
+enum kl_status kl_vault_check_etag(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault,
+                                   const char *if_match, struct kl_outcome *out)
+{
+    char *etag = NULL;
+    enum kl_status st;
+
+    if (if_match[0] == '\0') {
+        return KL_OK;
+    }
+    st = etag_of(txn, vault, &etag);
+    if (st != KL_OK) {
+        return st;
+    }
+    return strcmp(etag, if_match) == 0 ? KL_OK : kl_refuse(out, KL_CONDITION_FAILED, "if_match");
 }
 
 /* Validates the name and loads the vault, whose state must match `deleted`. Reports a refusal in
@@ -107,6 +154,35 @@ static const char *check_update(struct kl_txn *txn, const Kluis__Log__VaultUpdat
     return kl_backup_schedule_valid(op->backup) ? NULL : "backup";
 }
 
+/* Copies the settings of a valid update to the vault, except the firewall and the schedule. */
+static void merge_update(struct kl_txn *txn, const Kluis__Log__VaultUpdate *op,
+                         Kluis__Store__VaultRecord *vault)
+{
+    if (op->set_tags) {
+        vault->tags = op->tags;
+        vault->n_tags = op->n_tags;
+    }
+    if (op->set_written) {
+        vault->written = op->written;
+        vault->n_written = op->n_written;
+    }
+    if (op->author != NULL) {
+        vault->updated_by = op->author;
+    }
+    vault->purge_protection = vault->purge_protection || op->enable_purge_protection;
+    vault->role_based = op->set_role_based ? op->role_based : vault->role_based;
+    vault->version_deletion =
+        op->set_version_deletion ? op->version_deletion : vault->version_deletion;
+    if (op->purge_approvals > vault->purge_approvals) {
+        vault->purge_approvals = op->purge_approvals;
+    }
+    if (op->firewall != NULL && vault->restore_source != NULL) {
+        vault->restore_source->own_firewall = true;
+    }
+    vault->updated_ms = txn->time_ms;
+    vault->revision += kl_log_level(txn) >= KL_LEVEL_20;
+}
+
 enum kl_status kl_apply_vault_update(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                      struct kl_outcome *out)
 {
@@ -120,6 +196,9 @@ enum kl_status kl_apply_vault_update(struct kl_txn *txn, const Kluis__Log__Comma
         return kl_refuse(out, KL_INVALID_ARGUMENT, field);
     }
     st = find_vault(txn, op->name, false, &vault, out);
+    if (st == KL_OK && out->status == KL_OK) {
+        st = kl_vault_check_etag(txn, vault, op->if_match, out);
+    }
     if (st == KL_OK && out->status == KL_OK && op->firewall != NULL) {
         st = kl_firewall_change(&txn->arena, op, vault);
     }
@@ -129,26 +208,8 @@ enum kl_status kl_apply_vault_update(struct kl_txn *txn, const Kluis__Log__Comma
     if (!kl_firewall_valid(vault->firewall)) {
         return kl_refuse(out, KL_INVALID_ARGUMENT, "ip_rules");
     }
-    if (op->set_tags) {
-        vault->tags = op->tags;
-        vault->n_tags = op->n_tags;
-    }
-    if (op->set_written) {
-        vault->written = op->written;
-        vault->n_written = op->n_written;
-    }
-    if (op->author != NULL) {
-        vault->updated_by = op->author;
-    }
     policy = op->set_role_based && !op->role_based != !vault->role_based;
-    vault->purge_protection = vault->purge_protection || op->enable_purge_protection;
-    vault->role_based = op->set_role_based ? op->role_based : vault->role_based;
-    vault->version_deletion =
-        op->set_version_deletion ? op->version_deletion : vault->version_deletion;
-    if (op->purge_approvals > vault->purge_approvals) {
-        vault->purge_approvals = op->purge_approvals;
-    }
-    vault->updated_ms = txn->time_ms;
+    merge_update(txn, op, vault);
     if (protobuf_c_message_get_packed_size(&vault->base) > KL_RECORD_MAX) {
         return kl_refuse(out, KL_TOO_LARGE, NULL);
     }
@@ -164,7 +225,7 @@ enum kl_status kl_apply_vault_update(struct kl_txn *txn, const Kluis__Log__Comma
         kl_event_note(txn, KL_EVENT_POLICY, kl_pb_bytes(vault->vault_id), KL_KIND_VAULT, "", NULL);
     }
     out->vault = vault;
-    return KL_OK;
+    return op->if_match[0] == '\0' ? KL_OK : etag_of(txn, vault, &out->etag);
 }
 
 static struct kl_key vault_purge_key(const Kluis__Store__VaultRecord *vault)
@@ -181,6 +242,9 @@ enum kl_status kl_apply_vault_delete(struct kl_txn *txn, const Kluis__Log__Comma
     enum kl_status st;
 
     st = find_vault(txn, cmd->vault_delete->name, false, &vault, out);
+    if (st == KL_OK && out->status == KL_OK) {
+        st = kl_vault_check_etag(txn, vault, cmd->vault_delete->if_match, out);
+    }
     if (st != KL_OK || out->status != KL_OK) {
         return st;
     }

@@ -3,6 +3,7 @@
  * share.
  */
 #include "server/gateway/arm/arm.h"
+#include "server/gateway/arm/conditions.h"
 
 #include "common/hash.h"
 #include "common/names.h"
@@ -112,6 +113,10 @@ void kl_arm_failed(struct kl_exchange *x, const struct kl_arm_heard *heard)
         return;
     case KL_VAULT_NOT_FOUND:
         kl_arm_no_vault(x);
+        return;
+    case KL_CONDITION_FAILED:
+        kl_arm_condition_failed(x, "The vault has changed since its ETag was read, so nothing was "
+                                   "written. Read the vault again and repeat the change.");
         return;
     case KL_INVALID_ARGUMENT:
     case KL_TOO_LARGE:

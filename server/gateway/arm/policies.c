@@ -3,8 +3,10 @@
  * individual policies. A PUT of the vault (vaults.c) replaces the whole list.
  */
 #include "server/gateway/arm/arm.h"
+#include "server/gateway/arm/conditions.h"
 
 #include "common/names.h"
+#include "server/auth/policy_words.h"
 #include "server/auth/roles.h"
 
 #include <stdlib.h>
@@ -214,32 +216,6 @@ bool kl_arm_policies_read(struct kl_exchange *x, const json_t *properties, size_
 
 /* ---- adding, replacing and removing policies ---- */
 
-/* Removes the permissions in the mask `gone` from a list of permission names. If "all" loses a
- * permission, it is expanded into the remaining ones. */
-static void subtract_words(struct kl_exchange *x, const char *kind, uint64_t gone, struct words w)
-{
-    const size_t room = *w.n + 64;
-    char **kept = kl_arena_array(&x->arena, room, sizeof *kept);
-    size_t n = 0;
-
-    for (size_t i = 0; kept != NULL && i < *w.n; i++) {
-        const uint64_t permission_mask = kl_policy_word_permissions(kind, (*w.list)[i]);
-
-        if ((permission_mask & gone) == 0) {
-            kept[n++] = (*w.list)[i];
-            continue;
-        }
-        for (unsigned permission = 1; permission < 64 && n < room; permission++) {
-            if (((permission_mask & ~gone) >> permission & 1) != 0) {
-                kept[n++] = kl_arm_packed(kl_permission_name((enum kl_permission)permission) +
-                                          strlen(kind) + 1);
-            }
-        }
-    }
-    *w.list = kept;
-    *w.n = n;
-}
-
 /* Removes storage permissions by name. As for the other kinds, "all" removes every permission
  * except "purge". */
 static void subtract_storage(struct kl_exchange *x, Kluis__V1__AccessPolicy *from,
@@ -281,7 +257,9 @@ static void subtract(struct kl_exchange *x, Kluis__V1__AccessPolicy *from,
             permission_mask |= kl_policy_word_permissions(kinds[k], (*taken.list)[i]);
         }
         if (permission_mask != 0) {
-            subtract_words(x, kinds[k], permission_mask, words_of(from, k));
+            const struct words w = words_of(from, k);
+
+            kl_policy_words_remove(&x->arena, kinds[k], permission_mask, w.n, w.list);
         }
     }
 }
@@ -375,6 +353,7 @@ void kl_arm_policies_put(struct kl_exchange *x)
     const char *operation = x->args[3];
     const bool removes = strcasecmp(operation, "remove") == 0;
     const Kluis__V1__Vault *vault;
+    struct kl_arm_condition condition;
     struct kl_arm_heard heard;
 
     if (!kl_arm_read(x)) {
@@ -391,10 +370,11 @@ void kl_arm_policies_put(struct kl_exchange *x)
         return;
     }
     vault = kl_arm_vault(x);
-    if (vault == NULL) {
+    if (vault == NULL || !kl_arm_condition_read(x, vault, false, &condition)) {
         return;
     }
     r.vault = vault->name;
+    r.if_match = condition.etag;
     r.as_written = !removes;
     heard = removes ? remove_some(x, &r) : kl_arm_call(x, KL_RPC(AccessPolicies, Set), &r.base);
     if (heard.status != KL_OK) {

@@ -4,6 +4,7 @@
  * that they are in effect.
  */
 #include "server/gateway/arm/arm.h"
+#include "server/gateway/arm/conditions.h"
 #include "server/gateway/arm/firewall.h"
 #include "server/gateway/odata.h"
 
@@ -233,7 +234,7 @@ static json_t *vault_json(struct kl_exchange *x, const Kluis__V1__Vault *vault, 
     return out;
 }
 
-static void answer_vault(struct kl_exchange *x, const Kluis__V1__Vault *vault)
+static void answer_vault(struct kl_exchange *x, const Kluis__V1__Vault *vault, const char *headers)
 {
     struct kl_arm_heard failed;
     json_t *policies = kl_arm_policies(x, vault->name, &failed);
@@ -242,15 +243,16 @@ static void answer_vault(struct kl_exchange *x, const Kluis__V1__Vault *vault)
         kl_arm_failed(x, &failed);
         return;
     }
-    kl_gate_answer(x, 200, "", vault_json(x, vault, policies));
+    kl_gate_answer(x, 200, headers, vault_json(x, vault, policies));
 }
 
 void kl_arm_vault_get(struct kl_exchange *x)
 {
     const Kluis__V1__Vault *vault = kl_arm_vault(x);
 
+    /* The policies are read after the ETag, so the tag is never newer than the document. */
     if (vault != NULL) {
-        answer_vault(x, vault);
+        answer_vault(x, vault, kl_arm_etag_header(x, vault));
     }
 }
 
@@ -400,6 +402,8 @@ struct wanted {
     Kluis__V1__AccessPolicy **policies;
     bool has_policies;
     Kluis__V1__FirewallChange *firewall; /* NULL leaves the firewall alone. */
+    struct kl_arm_condition condition;   /* All zero if the request cannot have one. */
+    bool merges; /* The tags or `written` of a PATCH hold values that were copied from `now`. */
 };
 
 /* Validates the properties that kluis cannot vary: SKU and soft delete. */
@@ -500,6 +504,7 @@ static void read_wanted(struct kl_exchange *x, bool patch, struct wanted *w)
     }
     w->has_written =
         kl_arm_written_read(x, KL_WRITTEN_OF_VAULT, &w->n_written, &w->written) || !patch;
+    w->merges = patch && (w->has_tags || w->has_written);
     kl_data_number(x, in, "softDeleteRetentionInDays", UINT32_MAX, &w->retention_days);
     kl_data_bool(x, in, "enablePurgeProtection", &w->purge_protection);
     kl_data_bool(x, in, "enableRbacAuthorization", &w->role_based);
@@ -616,6 +621,11 @@ static struct kl_arm_heard create(struct kl_exchange *x, const struct wanted *w,
     return heard;
 }
 
+static bool has_etag(const struct wanted *w)
+{
+    return w->condition.etag != NULL && w->condition.etag[0] != '\0';
+}
+
 static struct kl_arm_heard update(struct kl_exchange *x, const struct wanted *w,
                                   const Kluis__V1__Vault **out)
 {
@@ -623,6 +633,11 @@ static struct kl_arm_heard update(struct kl_exchange *x, const struct wanted *w,
     struct kl_arm_heard heard;
 
     r.name = w->now->name;
+    if (has_etag(w)) {
+        r.if_match = w->condition.etag;
+    } else if (w->merges) {
+        r.if_match = w->now->etag;
+    }
     r.set_tags = w->has_tags;
     r.n_tags = w->has_tags ? w->n_tags : 0;
     r.tags = w->tags;
@@ -641,12 +656,15 @@ static struct kl_arm_heard update(struct kl_exchange *x, const struct wanted *w,
     return heard;
 }
 
-/* Replaces all of the vault's access policies with those in the request. */
-static struct kl_arm_heard set_policies(struct kl_exchange *x, const struct wanted *w)
+/* Replaces all of the vault's access policies with those in the request. A conditional request
+ * continues with the ETag of `vault`, which its first write returned. */
+static struct kl_arm_heard set_policies(struct kl_exchange *x, const struct wanted *w,
+                                        const Kluis__V1__Vault *vault)
 {
     Kluis__V1__AccessPolicySetRequest r = KLUIS__V1__ACCESS_POLICY_SET_REQUEST__INIT;
 
     r.vault = kl_data_arg(x, 2);
+    r.if_match = has_etag(w) ? vault->etag : r.if_match;
     r.replace = true;
     r.as_written = true;
     r.n_policies = w->n_policies;
@@ -667,23 +685,37 @@ static bool has_same_policies(struct kl_exchange *x, const struct wanted *w)
     return same;
 }
 
-static void apply(struct kl_exchange *x, const struct wanted *w)
+/* Writes the vault and answers. Returns false, without an answer, if the values that the request
+ * copied from w->now are outdated. */
+static bool apply(struct kl_exchange *x, const struct wanted *w)
 {
     const Kluis__V1__Vault *vault = NULL;
     struct kl_arm_heard heard = w->now == NULL ? create(x, w, &vault) : update(x, w, &vault);
 
+    if (heard.status == KL_CONDITION_FAILED && !has_etag(w)) {
+        return false;
+    }
+    if (heard.status == KL_ALREADY_EXISTS && w->condition.missing) {
+        kl_arm_condition_failed(x, "A vault with this name already exists.");
+        return true;
+    }
     if (heard.status != KL_OK) {
         create_failed(x, &heard);
-        return;
+        return true;
     }
     if (w->has_policies && !has_same_policies(x, w)) {
-        heard = set_policies(x, w);
-        if (heard.status != KL_OK) {
-            kl_arm_failed(x, &heard);
-            return;
-        }
+        heard = set_policies(x, w, vault);
     }
-    answer_vault(x, vault);
+    if (heard.status == KL_CONDITION_FAILED) {
+        kl_arm_condition_failed(x, "The vault changed during this request. Its access policies "
+                                   "were not written, but the other properties were. Read the "
+                                   "vault again and repeat the change.");
+    } else if (heard.status != KL_OK) {
+        kl_arm_failed(x, &heard);
+    } else {
+        answer_vault(x, vault, "");
+    }
+    return true;
 }
 
 /* Enables purge protection and RBAC on a recovered vault, and closes its firewall, if the request
@@ -700,9 +732,9 @@ static void protect_recovered(struct kl_exchange *x, const struct wanted *asked,
                              .firewall = kl_arm_firewall_closing(asked->firewall)};
 
     if (w.purge_protection || to_roles || w.firewall != NULL) {
-        apply(x, &w);
+        (void)apply(x, &w);
     } else {
-        answer_vault(x, vault);
+        answer_vault(x, vault, "");
     }
 }
 
@@ -749,7 +781,9 @@ void kl_arm_vault_put(struct kl_exchange *x)
         return;
     }
     if (w.recover) {
-        recover(x, &w);
+        if (kl_arm_condition_read(x, NULL, false, &w.condition)) {
+            recover(x, &w);
+        }
         return;
     }
     heard = get_vault(x, &w.now);
@@ -765,32 +799,58 @@ void kl_arm_vault_put(struct kl_exchange *x)
         create_failed(x, &heard);
         return;
     }
+    if (!kl_arm_condition_read(x, w.now, true, &w.condition)) {
+        return;
+    }
+    w.now = w.condition.missing ? NULL : w.now; /* The creation then decides. */
     if (check_wanted(x, &w, json_is_boolean(kl_data_get(x, properties, "enablePurgeProtection")))) {
-        apply(x, &w);
+        (void)apply(x, &w);
     }
 }
 
-void kl_arm_vault_patch(struct kl_exchange *x)
+/* Makes one attempt at a PATCH, and returns true if it has answered. */
+static bool try_patch(struct kl_exchange *x)
 {
     const json_t *properties = kl_data_get(x, x->json, "properties");
     struct wanted w = {.now = kl_arm_vault(x)};
 
     if (w.now == NULL || !kl_arm_read(x)) {
-        return;
+        return true;
     }
     read_wanted(x, true, &w);
-    if (!kl_arm_is_wrong(x) &&
-        check_wanted(x, &w, json_is_boolean(kl_data_get(x, properties, "enablePurgeProtection")))) {
-        apply(x, &w);
+    if (kl_arm_is_wrong(x) || !kl_arm_condition_read(x, w.now, false, &w.condition) ||
+        !check_wanted(x, &w,
+                      json_is_boolean(kl_data_get(x, properties, "enablePurgeProtection")))) {
+        return true;
     }
+    return apply(x, &w);
+}
+
+void kl_arm_vault_patch(struct kl_exchange *x)
+{
+    for (int tries = 0; tries < KL_PATCH_TRIES_MAX; tries++) {
+        if (try_patch(x)) {
+            return;
+        }
+    }
+    kl_gate_failed(x, KL_CHANGED, NULL);
 }
 
 void kl_arm_vault_delete(struct kl_exchange *x)
 {
     Kluis__V1__VaultDeleteRequest r = KLUIS__V1__VAULT_DELETE_REQUEST__INIT;
     const Kluis__V1__Vault *vault;
+    struct kl_arm_condition condition;
     struct kl_arm_heard heard = get_vault(x, &vault);
 
+    if (vault == NULL && heard.status != KL_VAULT_NOT_FOUND && heard.status != KL_FORBIDDEN) {
+        kl_arm_failed(x, &heard);
+        return;
+    }
+    if (!kl_arm_condition_read(x, vault, false, &condition)) {
+        return;
+    }
+    r.if_match = condition.etag;
     /* A caller may be allowed to delete a vault but not read it. The name alone then identifies the
      * vault. */
     if (heard.status == KL_FORBIDDEN || (vault != NULL && is_in(vault, x->args[0], x->args[1]))) {

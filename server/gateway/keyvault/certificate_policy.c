@@ -274,10 +274,11 @@ static void drop_sizes(struct kl_exchange *x, json_t *whole, const json_t *patch
 }
 
 /* Stores `whole`, the policy with the patch applied, and returns the stored policy. On failure,
- * answers the request and returns NULL. */
+ * returns NULL, and either answers the request or sets *outdated because `old` was replaced. */
 static const Kluis__V1__CertificatePolicy *set_policy(struct kl_exchange *x, const json_t *whole,
                                                       const json_t *patch,
-                                                      const Kluis__V1__CertificatePolicy *old)
+                                                      const Kluis__V1__CertificatePolicy *old,
+                                                      bool *outdated)
 {
     Kluis__V1__CertificateSetPolicyRequest r = KLUIS__V1__CERTIFICATE_SET_POLICY_REQUEST__INIT;
     Kluis__V1__CertificatePolicy policy;
@@ -302,7 +303,12 @@ static const Kluis__V1__CertificatePolicy *set_policy(struct kl_exchange *x, con
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
     r.policy = &policy;
+    r.if_updated_ms = old->updated_ms;
     st = kl_gate_call(x, KL_RPC(Certificates, SetPolicy), &r.base, &reply, &response);
+    *outdated = st == KL_CONDITION_FAILED;
+    if (*outdated) {
+        return NULL;
+    }
     if (st != KL_OK) {
         kl_certificate_failed(x, "update", st, reply);
         return NULL;
@@ -310,7 +316,8 @@ static const Kluis__V1__CertificatePolicy *set_policy(struct kl_exchange *x, con
     return ((const Kluis__V1__CertificateSetPolicyResponse *)response)->policy;
 }
 
-const Kluis__V1__CertificatePolicy *kl_policy_change(struct kl_exchange *x, const json_t *patch)
+static const Kluis__V1__CertificatePolicy *try_change(struct kl_exchange *x, const json_t *patch,
+                                                      bool *outdated)
 {
     Kluis__V1__CertificateGetPolicyRequest r = KLUIS__V1__CERTIFICATE_GET_POLICY_REQUEST__INIT;
     const Kluis__V1__CertificatePolicy *old, *now;
@@ -330,9 +337,23 @@ const Kluis__V1__CertificatePolicy *kl_policy_change(struct kl_exchange *x, cons
     whole = kl_policy_json(x, x->args[0], old);
     drop_sizes(x, whole, patch);
     kl_certificate_patch(x, whole, patch);
-    now = set_policy(x, whole, patch, old);
+    now = set_policy(x, whole, patch, old, outdated);
     json_decref(whole);
     return now;
+}
+
+const Kluis__V1__CertificatePolicy *kl_policy_change(struct kl_exchange *x, const json_t *patch)
+{
+    for (int tries = 0; tries < KL_PATCH_TRIES_MAX; tries++) {
+        bool outdated = false;
+        const Kluis__V1__CertificatePolicy *now = try_change(x, patch, &outdated);
+
+        if (!outdated) {
+            return now;
+        }
+    }
+    kl_gate_failed(x, KL_CHANGED, NULL);
+    return NULL;
 }
 
 void kl_policy_update(struct kl_exchange *x)

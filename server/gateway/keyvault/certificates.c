@@ -338,6 +338,7 @@ static void update_certificate(struct kl_exchange *x)
     policy = kl_data_object(x, x->json, "policy");
     kl_data_tags(x, x->json, &r.n_tags, &r.tags);
     kl_data_bool(x, attributes, "enabled", &enabled);
+    r.previous = kl_data_previous(x);
     kl_data_accept(x, x->json, "policy"); /* kl_policy_change() checks the policy's members. */
     kl_data_refuse_unread(x, x->json);
     if (kl_data_is_wrong(x) ||

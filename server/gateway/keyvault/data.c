@@ -220,6 +220,20 @@ void kl_data_tags(struct kl_exchange *x, const json_t *in, size_t *n, Kluis__V1_
     *out = list;
 }
 
+Kluis__V1__PreviousValues *kl_data_previous(struct kl_exchange *x)
+{
+    const json_t *in = kl_data_object(x, x->json, "previous");
+    Kluis__V1__PreviousValues *out =
+        in == NULL ? NULL : kl_arena_message(&x->arena, &kluis__v1__previous_values__descriptor);
+
+    if (out != NULL) {
+        kl_data_tags(x, in, &out->n_tags, &out->tags);
+        kl_data_number(x, in, "nbf", INT64_MAX, &out->not_before_s);
+        kl_data_number(x, in, "exp", INT64_MAX, &out->expires_s);
+    }
+    return out;
+}
+
 bool kl_data_is_among(const char *word, const char *list)
 {
     const size_t n = strlen(word);

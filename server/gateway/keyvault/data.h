@@ -93,6 +93,8 @@ json_t *kl_secret_json(struct kl_exchange *x, const ProtobufCMessage *secret, en
 /* Returns a secret's value as a JSON string, or NULL if it is not UTF-8 text. Azure's clients
  * support only text values. */
 json_t *kl_secret_text(const Kluis__V1__Secret *secret);
+/* Reads the member "previous", the condition of a PATCH of a version. Returns NULL without one. */
+Kluis__V1__PreviousValues *kl_data_previous(struct kl_exchange *x);
 /* Returns the ETag header line for a version of a secret, or "" while some node's release would
  * ignore If-Match. */
 const char *kl_secret_etag(struct kl_exchange *x, const Kluis__V1__Secret *secret);

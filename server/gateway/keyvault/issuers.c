@@ -337,8 +337,10 @@ static void keep_password(struct kl_exchange *x, const Kluis__V1__Issuer *now,
 }
 
 /* Stores the issuer described by `in`. `now` is the current issuer, or NULL if none exists or the
- * request replaces its password. */
-static void set_issuer(struct kl_exchange *x, const json_t *in, const Kluis__V1__Issuer *now)
+ * request replaces its password. Returns false, without an answer, if `if_updated_ms` is not 0 and
+ * no longer the issuer's time. */
+static bool set_issuer(struct kl_exchange *x, const json_t *in, const Kluis__V1__Issuer *now,
+                       uint64_t if_updated_ms)
 {
     Kluis__V1__IssuerSetRequest r = KLUIS__V1__ISSUER_SET_REQUEST__INIT;
     const ProtobufCMessage *response = NULL;
@@ -353,8 +355,9 @@ static void set_issuer(struct kl_exchange *x, const json_t *in, const Kluis__V1_
         keep_password(x, now, &r);
     }
     if (kl_data_is_wrong(x)) {
-        return;
+        return true;
     }
+    r.if_updated_ms = if_updated_ms;
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
     /* An earlier release ignores the CA. Without a provider, it refuses the request. */
@@ -362,6 +365,9 @@ static void set_issuer(struct kl_exchange *x, const json_t *in, const Kluis__V1_
         r.provider = (char *)(uintptr_t)protobuf_c_empty_string;
     }
     st = kl_gate_call(x, KL_RPC(Issuers, Set), &r.base, &reply, &response);
+    if (st == KL_CONDITION_FAILED) {
+        return false;
+    }
     if (r.provider[0] == '\0' && (st == KL_OK ? issuer_of(response)->ca[0] == '\0'
                                               : strcmp(kl_gate_field(reply), "provider") == 0)) {
         kl_data_wrong(x, "authority", "omitted until every node has been upgraded");
@@ -371,6 +377,7 @@ static void set_issuer(struct kl_exchange *x, const json_t *in, const Kluis__V1_
     } else {
         kl_gate_answer(x, 200, "", issuer_json(x, issuer_of(response)));
     }
+    return true;
 }
 
 /* Gets the current issuer. If it does not exist and `may_be_none` is true, sets *out to NULL. On
@@ -398,19 +405,27 @@ void kl_issuer_put(struct kl_exchange *x)
     const Kluis__V1__Issuer *now = NULL;
 
     if (says_password(x) || look_up(x, true, &now)) {
-        set_issuer(x, x->json, now);
+        (void)set_issuer(x, x->json, now, 0);
     }
 }
 
 void kl_issuer_update(struct kl_exchange *x)
 {
-    const Kluis__V1__Issuer *now = NULL;
-    json_t *whole;
+    for (int tries = 0; tries < KL_PATCH_TRIES_MAX; tries++) {
+        const Kluis__V1__Issuer *now = NULL;
+        json_t *whole;
+        bool answered;
 
-    if (look_up(x, false, &now)) {
+        if (!look_up(x, false, &now)) {
+            return;
+        }
         whole = issuer_json(x, now);
         kl_certificate_patch(x, whole, x->json);
-        set_issuer(x, whole, now);
+        answered = set_issuer(x, whole, now, now->updated_ms);
         json_decref(whole);
+        if (answered) {
+            return;
+        }
     }
+    kl_gate_failed(x, KL_CHANGED, NULL);
 }

@@ -312,6 +312,7 @@ static void update_key(struct kl_exchange *x)
     const json_t *attributes;
 
     attributes = kl_data_object(x, x->json, "attributes");
+    r.previous = kl_data_previous(x);
     read_wish(x, &w);
     kl_data_texts(x, x->json, "key_ops", &r.n_operations, &r.operations);
     if (r.n_operations == 0 && json_is_array(kl_data_get(x, x->json, "key_ops"))) {

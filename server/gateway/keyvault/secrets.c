@@ -281,6 +281,7 @@ static void update_secret(struct kl_exchange *x)
     kl_data_bool(x, attributes, "enabled", &enabled);
     kl_data_number(x, attributes, "nbf", INT64_MAX, &r.not_before_s);
     kl_data_number(x, attributes, "exp", INT64_MAX, &r.expires_s);
+    r.previous = kl_data_previous(x);
     if (kl_data_is_wrong(x) || kl_secret_refuse_condition(x)) {
         return;
     }

@@ -361,6 +361,7 @@ static enum kl_status plan_set(struct kl_call *call, const Kluis__V1__AccessPoli
     s.keeps_written = level >= KL_LEVEL_12;
     s.vault_id = kl_pb_view(vault->vault_id);
     kl_changes_of_vault(s.changes, vault->name, vault->vault_id);
+    kl_changes_if_match(s.changes, req->if_match);
     r->policies = kl_arena_array(call->arena, req->n_policies, sizeof *r->policies);
     st = r->policies == NULL
              ? KL_NO_MEMORY

@@ -78,13 +78,21 @@ KL_MUST_USE enum kl_status kl_restore_check_protection(struct kl_call *call,
                                                        const Kluis__Store__VaultRecord *target,
                                                        bool scratch);
 
-/* Returns true if `target` is the backed-up vault. A backup holds no vault id, but two vaults of one
- * name cannot have been created in the same millisecond. */
+/* Returns true if `target` is the backed-up vault. A backup from before release 0.20 holds no id,
+ * but two vaults of one name cannot have been created in the same millisecond. */
 bool kl_restore_is_original(const Kluis__Store__VaultRecord *source,
                             const Kluis__Store__VaultRecord *target);
 /* Returns KL_NOT_ALLOWED, and explains that `target` has only the name of the backed-up vault. */
 enum kl_status kl_restore_refuse_namesake(struct kl_call *call,
                                           const Kluis__Store__VaultRecord *target);
+
+/* Gives the new vault of Vaults.CreateFromBackup the backup's settings (restore_settings.c), and
+ * continues with `then`. `vault` has its name, place, id and author, and is copied. */
+typedef enum kl_status (*kl_settings_fn)(struct kl_call *call, Kluis__Store__VaultRecord *vault,
+                                         struct kl_plan *plan);
+KL_MUST_USE enum kl_status kl_restore_plan_settings(struct kl_call *call,
+                                                    const Kluis__Store__VaultRecord *vault,
+                                                    kl_settings_fn then, struct kl_plan *plan);
 
 /* Plans the restore of one object of the call's kind, or only makes its checks (objects/backup.c).
  * `req` is borrowed until this returns. Unless it is the call's own request, the caller fills in

@@ -82,7 +82,10 @@ static enum kl_status put_vault(struct writer *w)
     Kluis__Store__VaultRecord settings = *w->vault;
 
     settings.vault_id = settings.wrapped_key = none;
-    settings.claim_id = settings.restored_from = none;
+    settings.claim_id = kl_pb_data(kl_vault_claim_id(w->vault));
+    settings.restored_from = none;
+    settings.restore_source = NULL;
+    settings.revision = 0;
     settings.backup_key_id = settings.scheduled_key_id = none;
     settings.restored_ms = settings.backup_ms = settings.restore_left_out = 0;
     vault.settings = &settings;

@@ -5,11 +5,15 @@
  * command carries the request id. Progress is in the replicated state and each response names the
  * next part, so a restore can continue after the loss of a connection, client or leader. Objects
  * whose backups are revoked are skipped and counted.
+ *
+ * The backup's access policies are staged only for the vault that was created for this backup
+ * (restore_settings.c). Before the swap, its access is limited to what the original still grants.
  */
 #include "server/handlers/backup/backups.h"
 
 #include "server/core/records/firewall.h"
 #include "server/core/records/store_keys.h"
+#include "server/handlers/backup/original.h"
 #include "server/handlers/backup/revocations.h"
 #include "server/handlers/certificates/crl_inherit.h"
 #include "server/handlers/objects/objects.h"
@@ -32,6 +36,7 @@ struct restore {
     bool whole;     /* true if all parts are staged already */
     bool again;     /* true if the restore starts over, because a staged object was since revoked */
     struct kl_inheritance *inheritance; /* the restored CAs; set once all parts are staged */
+    struct kl_policy_records policies;  /* the staged access policies; likewise */
 
     /* The part that is being processed, and its command. The records of the command lie in
      * pieces.arena, which is released as soon as the command is packed. */
@@ -41,6 +46,17 @@ struct restore {
     uint32_t kind;
     struct kl_bytes object_id, object_key;
 };
+
+static bool is_source(const struct restore *r, ProtobufCBinaryData source)
+{
+    return kl_bytes_eq(kl_pb_view(source), kl_bytes_of(kl_archive_head(r->archive)->id, KL_ID_LEN));
+}
+
+/* Returns true if the target was created for this backup. */
+static bool is_new_vault(const struct restore *r)
+{
+    return r->vault->restore_source != NULL && is_source(r, r->vault->restore_source->backup_id);
+}
 
 /* ---- pieces ---- */
 
@@ -187,6 +203,10 @@ static enum kl_status take_item(struct kl_call *call, Kluis__Archive__Item *item
             return st;
         }
     }
+    if ((item->record->kind == KL_ITEM_POLICY || item->record->kind == KL_ITEM_POLICIES) &&
+        !is_new_vault(r)) {
+        return KL_OK;
+    }
     r->op.items[r->op.n_items++] = item->record;
     return kl_item_secret_seal(call, &r->pieces.arena, kl_bytes_of(r->staged_id, KL_ID_LEN),
                                kl_pb_view(r->op.wrapped_key), item);
@@ -244,6 +264,9 @@ enum kl_status kl_restore_check_protection(struct kl_call *call,
 bool kl_restore_is_original(const Kluis__Store__VaultRecord *source,
                             const Kluis__Store__VaultRecord *target)
 {
+    if (source->claim_id.len != 0) {
+        return kl_bytes_eq(kl_pb_view(source->claim_id), kl_vault_claim_id(target));
+    }
     return strcasecmp(source->name, target->name) == 0 && source->created_ms == target->created_ms;
 }
 
@@ -440,12 +463,38 @@ static enum kl_status swapped(struct kl_call *call, enum kl_status status, struc
     return st;
 }
 
-static enum kl_status plan_swap(struct kl_call *call, struct kl_plan *plan)
+static enum kl_status narrow(struct kl_call *call, struct kl_original original,
+                             Kluis__Log__VaultSwap *op)
+{
+    const struct restore *r = call->state;
+    enum kl_status st = KL_OK;
+
+    if (original.vault != NULL) {
+        st = kl_original_narrow_firewall(call->arena, &original, r->vault->firewall,
+                                         &op->narrowed_firewall);
+        /* A switch to RBAC withdraws all access policies. */
+        if (original.vault->role_based && !r->vault->role_based) {
+            original.n_policies = 0;
+        }
+    }
+    if (st != KL_OK) {
+        return st;
+    }
+    return kl_original_narrow_policies(call->arena, &original, &r->policies, op);
+}
+
+/* Proposes the swap. `original` is NULL if the access needs no comparison. */
+static enum kl_status propose_swap(struct kl_call *call, const struct kl_original *original,
+                                   struct kl_plan *plan)
 {
     const struct restore *r = call->state;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__VaultSwap op = KLUIS__LOG__VAULT_SWAP__INIT;
+    const enum kl_status st = original == NULL ? KL_OK : narrow(call, *original, &op);
 
+    if (st != KL_OK) {
+        return st;
+    }
     op.vault = r->vault->name;
     op.vault_id = r->vault->vault_id;
     op.staged_id = kl_pb_data(kl_bytes_of(r->staged_id, KL_ID_LEN));
@@ -453,6 +502,28 @@ static enum kl_status plan_swap(struct kl_call *call, struct kl_plan *plan)
     command.op_case = KLUIS__LOG__COMMAND__OP_VAULT_SWAP;
     command.vault_swap = &op;
     return kl_plan_propose(call, &command, false, swapped, plan);
+}
+
+static enum kl_status plan_swap(struct kl_call *call, struct kl_plan *plan)
+{
+    const struct restore *r = call->state;
+
+    return is_new_vault(r) && !r->vault->restore_source->with_access
+               ? kl_original_plan(call, r->vault->restore_source, propose_swap, plan)
+               : propose_swap(call, NULL, plan);
+}
+
+/* Plans the steps that end a restore whose parts are all staged. */
+static enum kl_status plan_end(struct kl_call *call, struct kl_plan *plan)
+{
+    struct restore *r = call->state;
+    const struct kl_bytes id = kl_bytes_of(r->staged_id, KL_ID_LEN);
+    enum kl_status st = kl_policy_records_read(call, id, &r->policies);
+
+    if (st == KL_OK) {
+        st = find_cas(call, id);
+    }
+    return st == KL_OK ? kl_inheritance_plan(r->inheritance, plan_swap, plan) : st;
 }
 
 static enum kl_status staged(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
@@ -500,11 +571,6 @@ static enum kl_status plan_stage(struct kl_call *call, uint64_t number, struct k
 }
 
 /* ---- planning the call ---- */
-
-static bool is_source(const struct restore *r, ProtobufCBinaryData source)
-{
-    return kl_bytes_eq(kl_pb_view(source), kl_bytes_of(kl_archive_head(r->archive)->id, KL_ID_LEN));
-}
 
 /* Sets r->again if a staged object has been revoked. The check runs when a restore starts or
  * resumes, and before it ends. */
@@ -727,8 +793,7 @@ static enum kl_status restore(struct kl_call *call, struct kl_plan *plan)
     st = kl_restore_fence(call, &r->fence);
     st = st == KL_OK ? read_staged(call, &next) : st;
     if (st == KL_OK && r->whole) {
-        st = find_cas(call, kl_bytes_of(r->staged_id, KL_ID_LEN));
-        return st == KL_OK ? kl_inheritance_plan(r->inheritance, plan_swap, plan) : st;
+        return plan_end(call, plan);
     }
     st = st == KL_OK && next == 0 ? check_empty(call) : st;
     if (st != KL_OK || req->part.len == 0 || req->number < next || (r->again && req->number != 0)) {

@@ -480,6 +480,9 @@ enum kl_status kl_plan_issuer_set(struct kl_call *call, struct kl_plan *plan)
     enum kl_status st = check_issuer(call, req);
 
     st = st == KL_OK ? read_issuer(call, req->update, &item) : st;
+    if (st == KL_OK) {
+        st = kl_item_check_time(call, &item, req->if_updated_ms);
+    }
     st = st == KL_OK ? call->entropy->fill(call->entropy->ctx, id, sizeof id) : st;
     if (st == KL_OK) {
         merge_issuer(req, (const void *)item.value, &value);

@@ -9,6 +9,7 @@
  */
 #include "server/core/level.h"
 #include "server/core/lifetime.h"
+#include "server/core/records/conditions.h"
 #include "server/handlers/certificates/authority.h"
 #include "server/handlers/items.h"
 
@@ -352,18 +353,27 @@ static enum kl_status update(struct kl_call *call, struct kl_item *item, struct 
 {
     const Kluis__V1__SecretUpdateRequest *req = (const void *)call->request;
     Kluis__Item__CertificateRequest value = *(Kluis__Item__CertificateRequest *)item->value;
-    Kluis__Log__ObjectUpdate unused = KLUIS__LOG__OBJECT_UPDATE__INIT;
+    Kluis__Log__ObjectUpdate op = KLUIS__LOG__OBJECT_UPDATE__INIT;
     struct kl_tag_list tags;
     enum kl_status st = check_version(call, item, req->version);
 
     st = st == KL_OK ? kl_field_tags(call, KL_TAGS_OF_SECRET, req->n_tags, req->tags) : st;
-    st = st == KL_OK ? kl_kind_certificate.check_update(call, req, &unused) : st;
+    st = st == KL_OK ? kl_kind_certificate.check_update(call, req, &op) : st;
     if (st == KL_OK && !req->set_tags && req->n_tags != 0) {
         st = kl_call_field(call, KL_INVALID_ARGUMENT, "tags",
                            "tags can be given only together with set_tags");
     }
+    if (st == KL_OK) {
+        st = kl_object_previous(call, &op);
+    }
     if (st != KL_OK) {
         return st;
+    }
+    /* A retry of a completed request is exempt, because it changed the tags itself. */
+    if (req->set_tags && op.previous != NULL &&
+        !kl_tags_equal(value.tags, value.n_tags, op.previous->tags, op.previous->n_tags) &&
+        !kl_call_is_retry(call)) {
+        return kl_call_field(call, KL_CONDITION_FAILED, "previous", KL_CHANGED_SINCE_READ);
     }
     if (req->set_tags) {
         kl_tag_list_fill(&tags, req->n_tags, req->tags);
@@ -405,6 +415,9 @@ static enum kl_status set_policy(struct kl_call *call, struct kl_item *item, str
     st = value.certificate == NULL ? KL_CORRUPT
                                    : kl_field_certificate(call, req->policy, true, &requested);
     st = st == KL_OK ? kl_certificate_check_values(call, &requested.policy) : st;
+    if (st == KL_OK) {
+        st = kl_item_check_time(call, item, req->if_updated_ms);
+    }
     if (st != KL_OK) {
         return st;
     }

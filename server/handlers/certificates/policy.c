@@ -632,6 +632,7 @@ enum kl_status kl_plan_certificate_set_policy(struct kl_call *call, struct kl_pl
     Kluis__Log__ObjectPolicy op = KLUIS__LOG__OBJECT_POLICY__INIT;
     struct kl_requested_policy requested;
     struct kl_object_records now;
+    uint32_t level = KL_LEVEL_1;
     enum kl_status st = kl_field_object(call, req->vault, req->name);
 
     if (st == KL_OK && req->policy == NULL) {
@@ -649,6 +650,10 @@ enum kl_status kl_plan_certificate_set_policy(struct kl_call *call, struct kl_pl
     st = kl_certificate_check_reuse(call, now.vault, now.object, now.version, &requested.policy);
     st = st == KL_OK ? adopt_names(call->arena, &now, &requested.policy) : st;
     st = st == KL_OK ? kl_issuer_check_policy(call, &requested.policy) : st;
+    if (st == KL_OK) {
+        st = kl_call_level(call, &level);
+    }
+    op.if_updated_ms = level >= KL_LEVEL_20 ? req->if_updated_ms : 0;
     op.kind = KL_KIND_CERTIFICATE;
     op.vault = req->vault;
     op.name = req->name;

@@ -212,4 +212,7 @@ struct kl_bytes kl_version_order_previous(const struct kl_version_order *order,
 KL_MUST_USE enum kl_status kl_object_propose_purge(struct kl_call *call, uint64_t deleted_ms,
                                                    kl_then_fn then, struct kl_plan *plan);
 
+/* Validates the condition of the call's update request, if it has one, and sets op->previous. */
+KL_MUST_USE enum kl_status kl_object_previous(struct kl_call *call, Kluis__Log__ObjectUpdate *op);
+
 #endif

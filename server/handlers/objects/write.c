@@ -372,6 +372,33 @@ static enum kl_status check_update(struct kl_call *call, const Kluis__V1__Secret
     return st == KL_OK ? kl_field_times(call, req->not_before_s, req->expires_s) : st;
 }
 
+enum kl_status kl_object_previous(struct kl_call *call, Kluis__Log__ObjectUpdate *op)
+{
+    const Kluis__V1__PreviousValues *from =
+        ((const Kluis__V1__SecretUpdateRequest *)(const void *)call->request)->previous;
+    struct kl_tag_list *tags;
+    enum kl_status st;
+
+    if (from == NULL) {
+        return KL_OK;
+    }
+    st = kl_field_tags(call, KL_TAGS_OF_SECRET, from->n_tags, from->tags);
+    if (st != KL_OK) {
+        return st;
+    }
+    tags = kl_arena_alloc(call->arena, sizeof *tags);
+    op->previous = kl_arena_message(call->arena, &kluis__log__object_update__previous__descriptor);
+    if (tags == NULL || op->previous == NULL) {
+        return KL_NO_MEMORY;
+    }
+    kl_tag_list_fill(tags, from->n_tags, from->tags);
+    op->previous->tags = tags->ptrs;
+    op->previous->n_tags = from->n_tags;
+    op->previous->not_before_s = from->not_before_s;
+    op->previous->expires_s = from->expires_s;
+    return KL_OK;
+}
+
 enum kl_status kl_plan_object_update(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__SecretUpdateRequest *req = (const void *)call->request;
@@ -387,6 +414,9 @@ enum kl_status kl_plan_object_update(struct kl_call *call, struct kl_plan *plan)
     }
     if (st == KL_OK && kl_kind_of(call)->check_update != NULL) {
         st = kl_kind_of(call)->check_update(call, req, &op);
+    }
+    if (st == KL_OK) {
+        st = kl_object_previous(call, &op);
     }
     if (st != KL_OK) {
         return st;

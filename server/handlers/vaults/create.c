@@ -16,6 +16,7 @@
  * vault in its home group, so that a delayed message cannot place it.
  */
 #include "server/core/move/move.h"
+#include "server/handlers/backup/backups.h"
 #include "server/handlers/parts.h"
 #include "server/handlers/vaults/firewall.h"
 #include "server/handlers/vaults/written.h"
@@ -370,6 +371,10 @@ static enum kl_status fill_record(struct kl_call *call, Kluis__Store__VaultRecor
     const char *why = NULL;
     enum kl_status st;
 
+    if ((req->backup != NULL) != (call->route->method == KL_RPC(Vaults, CreateFromBackup))) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "backup",
+                             "CreateFromBackup needs this field, and no other method takes it");
+    }
     v->name = req->name;
     v->subscription = req->subscription[0] != 0 ? req->subscription
                                                 : kl_pb_text(call->node->default_subscription);
@@ -465,7 +470,9 @@ static enum kl_status plan_new(struct kl_call *call, Kluis__Store__VaultRecord *
     struct kl_buf stored = KL_BUF(KL_RECORD_MAX);
     enum kl_status st = kl_result_stored(call, &stored);
 
-    if (st == KL_NOT_FOUND) {
+    if (st == KL_NOT_FOUND && call->route->method == KL_RPC(Vaults, CreateFromBackup)) {
+        st = kl_restore_plan_settings(call, v, plan_claim, plan);
+    } else if (st == KL_NOT_FOUND) {
         st = plan_claim(call, v, plan);
     } else if (st == KL_OK) {
         st = kl_result_status(call, KL_OK, kl_buf_bytes(&stored));

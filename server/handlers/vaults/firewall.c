@@ -90,6 +90,20 @@ enum kl_status kl_firewall_of_create(struct kl_call *call, Kluis__Store__VaultRe
     return req->firewall == NULL ? KL_OK : take_firewall(call, req->firewall, &vault->firewall);
 }
 
+/* Sets the default action of an update to Deny, unless the update or the vault has one. */
+static enum kl_status deny_by_default(struct kl_call *call, Kluis__Store__Firewall *change)
+{
+    const Kluis__V1__VaultUpdateRequest *req = (const void *)call->request;
+    Kluis__Store__VaultRecord *vault = NULL;
+    const enum kl_status st = kl_read_vault(call, req->name, KL_WANT_ANY, &vault);
+
+    if (st == KL_OK && change->default_action[0] == '\0' &&
+        (vault->firewall == NULL || vault->firewall->default_action[0] == '\0')) {
+        change->default_action = kl_pb_text("Deny");
+    }
+    return st;
+}
+
 enum kl_status kl_firewall_of_update(struct kl_call *call, Kluis__Log__VaultUpdate *update)
 {
     const Kluis__V1__FirewallChange *change =
@@ -101,6 +115,9 @@ enum kl_status kl_firewall_of_update(struct kl_call *call, Kluis__Log__VaultUpda
     }
     update->replace_ip_rules = change->replace_ip_rules;
     st = take_firewall(call, change->settings, &update->firewall);
+    if (st == KL_OK && change->deny_by_default) {
+        st = deny_by_default(call, update->firewall);
+    }
     return st == KL_OK ? take_rules(call, "remove_ip_rules", change->n_remove_ip_rules,
                                     change->remove_ip_rules, &update->remove_ip_rules)
                        : st;

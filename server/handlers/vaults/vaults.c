@@ -3,6 +3,7 @@
  * (create.c, purge.c).
  */
 #include "server/core/move/departed.h"
+#include "server/core/records/conditions.h"
 #include "server/handlers/backup/backups.h"
 #include "server/handlers/page.h"
 #include "server/handlers/parts.h"
@@ -93,6 +94,27 @@ static enum kl_status add_restore(struct kl_call *call, const Kluis__Store__Vaul
     return KL_OK;
 }
 
+/* Adds the ETag to the response of Vaults.Get, once every node would obey if_match. */
+static enum kl_status add_etag(struct kl_call *call, const Kluis__Store__VaultRecord *record)
+{
+    Kluis__Store__ItemRecord *policies = NULL;
+    char etag[KL_VAULT_ETAG_LEN + 1];
+    uint32_t level = KL_LEVEL_1;
+    enum kl_status st = kl_call_level(call, &level);
+
+    if (st != KL_OK || level < KL_LEVEL_20) {
+        return st;
+    }
+    st = kl_core_item(&call->read->view, call->arena, kl_pb_view(record->vault_id),
+                      KL_ITEM_POLICIES, "", &policies);
+    if (st != KL_OK && st != KL_NOT_FOUND) {
+        return st;
+    }
+    kl_vault_etag(record, policies, etag);
+    ((Kluis__V1__VaultGetResponse *)call->response)->vault->etag = kl_arena_text(call->arena, etag);
+    return KL_OK;
+}
+
 static enum kl_status show(struct kl_call *call, const char *name, enum kl_want want,
                            struct kl_plan *plan)
 {
@@ -105,7 +127,11 @@ static enum kl_status show(struct kl_call *call, const char *name, enum kl_want 
         ((Kluis__V1__VaultGetResponse *)call->response)->vault->size_bytes =
             call->node->vault_bytes(call->group, name);
     }
-    return st == KL_OK && want == KL_WANT_LIVE ? add_restore(call, record) : st;
+    if (st != KL_OK || want != KL_WANT_LIVE) {
+        return st;
+    }
+    st = add_etag(call, record);
+    return st == KL_OK ? add_restore(call, record) : st;
 }
 
 enum kl_status kl_plan_vault_get(struct kl_call *call, struct kl_plan *plan)
@@ -332,6 +358,9 @@ static enum kl_status changed(struct kl_call *call, enum kl_status status, struc
     if (st == KL_OK) {
         st = result->vault == NULL ? KL_INTERNAL : respond_vault(call, result->vault);
     }
+    if (st == KL_OK) {
+        ((Kluis__V1__VaultUpdateResponse *)call->response)->vault->etag = result->etag;
+    }
     if (st == KL_INVALID_ARGUMENT && strcmp(call->field, "ip_rules") == 0) {
         st = kl_call_field(call, st, "ip_rules", KL_IP_RULES_LIMIT);
     }
@@ -482,6 +511,7 @@ enum kl_status kl_plan_vault_update(struct kl_call *call, struct kl_plan *plan)
     }
     kl_tag_list_fill(&tags, req->n_tags, req->tags);
     update.name = req->name;
+    update.if_match = req->if_match;
     update.set_tags = req->set_tags;
     update.n_tags = req->n_tags;
     update.tags = tags.ptrs;
@@ -510,6 +540,7 @@ enum kl_status kl_plan_vault_delete(struct kl_call *call, struct kl_plan *plan)
     Kluis__Log__VaultDelete op = KLUIS__LOG__VAULT_DELETE__INIT;
 
     op.name = req->name;
+    op.if_match = req->if_match;
     command.op_case = KLUIS__LOG__COMMAND__OP_VAULT_DELETE;
     command.vault_delete = &op;
     return kl_plan_propose(call, &command, false, changed, plan);

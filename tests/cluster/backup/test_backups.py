@@ -196,9 +196,9 @@ def protection_is_not_weakened(c):
     c.kluis("vault create --name weak --retention-days 7 --enable-rbac-authorization false")
     c.kluis("vault create --name strong --enable-rbac-authorization true "
             "--enable-purge-protection true --purge-approvals 2")
+    c.kluis("vault update --name weak --default-action Allow")
     for vault in "weak", "strong":
         c.kluis(f"vault network-rule add --name {vault} --ip-address 127.0.0.1")
-    c.kluis("vault update --name strong --default-action Deny")
     c.kluis("secret set --vault-name strong --name db --value v")
     c.kluis("vault backup --name strong --file strong.vault")
     restore = "vault restore --file strong.vault --name weak --objects secret/db"

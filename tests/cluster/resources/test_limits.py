@@ -351,6 +351,11 @@ def fill_roles(cluster):
 def move_vault(cluster, policies):
     cluster.kluis(f"vault backup --name {FULL} --file full.vault")
     cluster.kluis("backup verify full.vault")
+    # The restore must take this withdrawal out of every policy of the backup.
+    less = {**PERMISSIONS, "secrets": PERMISSIONS["secrets"][1:]}
+    policies = [dict(policy, permissions=less) for policy in policies]
+    cluster.management(FOLLOWER).ask("PUT", f"{vault_path(FULL)}/accessPolicies/replace",
+                                     {"properties": {"accessPolicies": policies}})
     cluster.kluis(f"vault restore --file full.vault --name {COPY}")
     same(cluster.kluis(f"vault show --name {COPY}")["tags"], VAULT_TAGS[FULL], "tags of the restored vault")
     check_policies(cluster, COPY, policies)

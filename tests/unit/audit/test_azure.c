@@ -289,7 +289,8 @@ TEST(azure, every_route_has_its_operation)
                 /* Azure has one operation name for a method and its variant. */
                 CHECK(!seen[k] || strcmp(method, "Keys/ImportHsm") == 0 ||
                       strcmp(method, "Secrets/SetIf") == 0 ||
-                      strstr(method, "WithFirewall") != NULL);
+                      strstr(method, "WithFirewall") != NULL ||
+                      strcmp(method, "Vaults/CreateFromBackup") == 0);
                 seen[k] = true;
             }
         }

@@ -841,7 +841,7 @@ static void revision_of(struct fix *f, const char *vault, char out[64])
     answer_free(&a);
 }
 
-/* A restore appends its policies to the target's, with a new revision and within the limit. */
+/* An existing vault gains none of the backup's policies, which would leave no room for more. */
 TEST(vault_backup, policies)
 {
     struct fix *f = with_vault();
@@ -854,23 +854,14 @@ TEST(vault_backup, policies)
     }
     file = backup(f, "from");
     make_vault(f, "into", false);
-    set_policy(f, "into", 990, 34, KL_OK);
+    set_policy(f, "into", 990, 35, KL_OK);
     revision_of(f, "into", before);
     restore(f, &file, "into");
     revision_of(f, "into", after);
     CHECK(strcmp(before, after) != 0);
-    set_policy(f, "into", 5, 1, KL_OK); /* an existing policy */
-    set_policy(f, "into", 5000, 1, KL_INVALID_ARGUMENT);
-
-    make_vault(f, "full", false);
-    set_policy(f, "full", 990, 35, KL_OK);
-    for (size_t at = KL_ARCHIVE_HEAD_LEN, number = 0; at < file.bytes.len; number++) {
-        const struct kl_bytes part = part_at(&file, at);
-
-        at += part.len;
-        CHECK_STATUS(send(f, &file, "full", number, part),
-                     at == file.bytes.len ? KL_NOT_ALLOWED : KL_OK);
-    }
+    set_policy(f, "into", 5000, 1024 - 35, KL_OK);
+    set_policy(f, "into", 990, 1, KL_OK); /* an existing policy */
+    set_policy(f, "into", 5, 1, KL_INVALID_ARGUMENT);
     kl_buf_wipe(&file.bytes);
     fix_free(f);
 }

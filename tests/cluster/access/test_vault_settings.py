@@ -1,0 +1,242 @@
+"""test_vault_settings.py KLUISD KLUIS: checks that no restore or outdated write gives back withdrawn access."""
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from access.test_firewall import VAULTS, fails  # noqa: E402
+from three_nodes import Cluster, until  # noqa: E402
+
+GONE, LESS, SAME, LATER = (f"00000000-0000-4000-8000-00000000000{n}" for n in range(1, 5))
+CONFLICT, FORBIDDEN, PARTIAL = 4, 5, 10
+
+
+def grant(c, vault, principal, permissions):
+    c.kluis(f"vault set-policy --name {vault} --object-id {principal} --secret-permissions {permissions}")
+
+
+def access(c, vault):
+    """Returns the secret permissions of each principal, the default action and the rules."""
+    properties = c.kluis(f"vault show --name {vault}")["properties"]
+    acls = properties["networkAcls"]
+    return ({policy["objectId"]: policy["permissions"]["secrets"] for policy in properties["accessPolicies"]},
+            acls["defaultAction"], sorted(rule["value"] for rule in acls["ipRules"]))
+
+
+def a_restore_grants_nothing_that_was_withdrawn(c):
+    def restored(name, options=""):
+        c.kluis(f"vault restore --file team.vault --name {name} {options}")
+        assert c.kluis(f"secret show --vault-name {name} --name db")["value"] == "x"
+        return access(c, name)
+
+    c.kluis("vault create --name team --tags a=b --retention-days 30 "
+            "--network-acls-ips 127.0.0.1 192.0.2.0/24 10.0.0.0/8 172.16.1.0/24")
+    c.kluis("vault update --name team --enable-version-deletion true")
+    c.kluis("secret set --vault-name team --name db --value x")
+    for principal, permissions in (GONE, "get"), (LESS, "all purge"), (SAME, "get"):
+        grant(c, "team", principal, permissions)
+    c.kluis("vault backup --name team --file team.vault")
+    backed_up = access(c, "team")
+    assert restored("same") == backed_up
+    copy = c.kluis("vault show --name same")
+    assert copy["tags"] == {"a": "b"} and copy["properties"]["softDeleteRetentionInDays"] == 30
+    assert copy["properties"]["enableVersionDeletion"]
+
+    c.kluis(f"vault delete-policy --name team --object-id {GONE}")
+    for principal, permissions in (LESS, "list"), (SAME, "all"), (LATER, "get"):
+        grant(c, "team", principal, permissions)
+    c.kluis("vault update --name team --network-acls-ips 127.0.0.1 10.1.0.0/16 172.16.0.0/12 198.51.100.7")
+    common = ({LESS: ["list"], SAME: ["get"]}, "Deny", ["10.1.0.0/16", "127.0.0.1", "172.16.1.0/24"])
+    assert restored("of-live") == common
+    assert restored("chosen", "--with-access") == backed_up
+    c.kluis("backup rehearse team.vault")
+
+    c.kluis("vault create --name prepared --network-acls-ips 127.0.0.0/8")
+    grant(c, "prepared", LATER, "list")
+    assert restored("prepared", "--with-access") == ({LATER: ["list"]}, "Deny", ["127.0.0.0/8"])
+
+    c.kluis("vault delete --name team")
+    assert restored("of-deleted") == common
+
+    # Another vault with the original's name says nothing about the original.
+    c.kluis("vault purge --name team")
+    fails(c, "vault restore --file team.vault --name of-purged", CONFLICT, "--with-access")
+    until("the name", lambda: c.succeeds("vault create --name team"))
+    grant(c, "team", GONE, "get")
+    fails(c, "vault restore --file team.vault --name of-purged", CONFLICT, "--with-access")
+    fails(c, "backup rehearse team.vault", CONFLICT, "--with-access")
+    assert not c.succeeds("vault show --name of-purged")
+    assert restored("of-purged", "--with-access") == backed_up
+    c.kluis("backup rehearse --with-access team.vault")
+
+
+def a_withdrawal_during_a_restore_counts(c):
+    c.kluis("vault create --name slow --network-acls-ips 127.0.0.1 192.0.2.0/24")
+    for principal in GONE, SAME:
+        grant(c, "slow", principal, "get")
+    Path("value").write_text("x" * 25000)
+    for n in range(24):
+        c.kluis(f"secret set --vault-name slow --name s{n} --file value")
+    c.kluis("vault backup --name slow --file slow.vault")
+    Path("cut.vault").write_bytes(Path("slow.vault").read_bytes()[:-1])
+    for name in "resumed", "edited":
+        fails(c, f"vault restore --file cut.vault --name {name}", 7, "the file ends")
+        assert c.kluis(f"vault show --name {name}")["properties"]["restore"]["objects"] > 0
+    c.kluis(f"vault delete-policy --name slow --object-id {GONE}")
+    c.kluis("vault network-rule remove --name slow --ip-address 192.0.2.0/24")
+    grant(c, "edited", GONE, "list")
+    c.kluis("vault update --name edited --network-acls-ips 127.0.0.0/8")
+    for name in "resumed", "edited":
+        c.kluis(f"vault restore --file slow.vault --name {name}")
+    assert access(c, "resumed") == ({SAME: ["get"]}, "Deny", ["127.0.0.1"])
+    assert access(c, "edited") == ({GONE: ["list"], SAME: ["get"]}, "Deny", ["127.0.0.0/8"])
+
+
+def a_copy_is_as_strict_as_its_original(c):
+    c.kluis("vault create --name lax")
+    c.kluis("vault backup --name lax --file lax.vault")
+    c.kluis("vault update --name lax --enable-rbac-authorization true --enable-purge-protection "
+            "--network-acls-ips 127.0.0.1")
+    properties = c.kluis("vault restore --file lax.vault --name strict")["properties"]
+    assert properties["enableRbacAuthorization"] and properties["enablePurgeProtection"]
+    assert access(c, "strict") == ({}, "Deny", ["127.0.0.1"])
+
+
+def etag_of(c, name):
+    https = c.management(2)
+    https.connection.request("GET", f"{VAULTS}/{name}?api-version=2023-07-01", headers=https.headers)
+    return https.connection.getresponse().getheader("ETag")
+
+
+def send(https, method, path, body=None, **headers):
+    https.headers.update({name.replace("_", "-"): value for name, value in headers.items()})
+    return https.send(method, path, body)[0]
+
+
+def an_outdated_etag_fails(c):
+    policies = {"accessPolicies": [{"objectId": GONE, "permissions": {"secrets": ["get"]}}]}
+    whole = {"location": "west", "properties": policies}
+    writes = [("PATCH", "", {"tags": {"lost": "yes"}}), ("PUT", "", whole), ("DELETE", "", None),
+              *(("PUT", f"/accessPolicies/{how}", {"properties": policies}) for how in ("add", "replace"))]
+
+    def write(method, path, body, **headers):
+        return send(c.management(3), method, f"{VAULTS}/form{path}", body, **headers)
+
+    c.kluis("vault create --name form")
+    for change in (f"set-policy --object-id {GONE} --secret-permissions get", f"delete-policy --object-id {GONE}",
+                   "network-rule add --ip-address 127.0.0.1", "update --tags a=b",
+                   "update --enable-version-deletion true", "schedule-backup --never"):
+        old = etag_of(c, "form")
+        c.kluis(f"vault {change} --name form")
+        new = etag_of(c, "form")
+        assert [write(*each, If_Match=old) for each in writes] == [412] * len(writes), change
+        assert old != new == etag_of(c, "form"), change
+    c.kluis("secret set --vault-name form --name db --value x")
+    assert etag_of(c, "form") == new
+
+    # A repeated request gets its first answer, although it has changed the ETag.
+    for _ in range(2):
+        assert write("PUT", "", whole, If_Match=new, x_ms_client_request_id="once") == 200
+    assert access(c, "form")[0] == {GONE: ["get"]}
+    assert write("PUT", "/accessPolicies/remove", {"properties": policies}, If_Match=new) == 412
+    assert write("PUT", "", whole, If_None_Match="*") == 412
+    for tag in f"W/{new}", f"{new}, {new}", '""':
+        assert write(*writes[0], If_Match=tag) == 400
+
+    old = etag_of(c, "form")
+    with ThreadPoolExecutor(6) as pool:
+        statuses = pool.map(lambda n: write("PATCH", "", {"tags": {"n": str(n)}}, If_Match=old), range(6))
+    assert sorted(statuses) == [200] + [412] * 5
+    assert write("DELETE", "", None, If_Match=etag_of(c, "form")) == 200
+    c.kluis("vault purge --name form")
+    assert write("PUT", "", whole, If_Match="*") == 412
+    assert write("PUT", "", whole, If_None_Match="*") == 200
+    assert write("DELETE", "", None, If_Match=old) == 412
+
+
+def holds(document, part):
+    if not isinstance(part, dict):
+        return document == part
+    return all(holds(document.get(name, {}), value) for name, value in part.items())
+
+
+def concurrent_patches_all_stay(c):
+    def race(connect, path, bodies):
+        """Sends the patches at the same time, and checks that the result has all of them."""
+        connections = [connect() for _ in bodies]
+        for https in connections:
+            https.connection.connect()
+        with ThreadPoolExecutor(len(bodies)) as pool:
+            list(pool.map(lambda https, body: https.ask("PATCH", path, body), connections, bodies))
+        document = connections[0].ask("GET", path)
+        assert all(holds(document, body) for body in bodies), (path, document)
+
+    def vault():
+        return c.vault("busy", 2)
+
+    c.kluis("vault create --name busy")
+    vault().ask("PUT", "/certificates/issuers/outside", {"provider": "Test"})
+    for name, issuer in ("signed", "Self"), ("pending", "Unknown"):
+        vault().ask("POST", f"/certificates/{name}/create", {"policy": {
+            "issuer": {"name": issuer}, "key_props": {"kty": "EC"}, "x509_props": {"subject": "CN=x"}}})
+    for n in range(1, 5):
+        flags = "enabledForDeployment", "enabledForDiskEncryption", "enabledForTemplateDeployment"
+        race(lambda: c.management(2), f"{VAULTS}/busy",
+             [{"tags": {"round": str(n)}}, *({"properties": {flag: n % 2 == 1}} for flag in flags)])
+        race(vault, "/certificates/issuers/outside",
+             [{"attributes": {"enabled": n % 2 == 0}}, {"credentials": {"account_id": str(n)}},
+              {"org_details": {"id": str(n)}}])
+        for name in "signed", "pending":
+            race(vault, f"/certificates/{name}/policy",
+                 [{"x509_props": {"subject": f"CN={n}"}}, {"x509_props": {"validity_months": n}},
+                  {"key_props": {"exportable": False}}])
+
+
+def outdated_previous_values_fail(c):
+    https = c.vault("busy", 2)
+    https.ask("PUT", "/secrets/one", {"value": "x"})
+    https.ask("POST", "/keys/two/create", {"kty": "EC"})
+    for path in "/secrets/one", "/keys/two", "/certificates/signed", "/certificates/pending":
+        https.ask("PATCH", path, {"tags": {"a": "1", "b": "2"}, "previous": {}})
+        for tags in {}, {"a": "1"}, {"a": "1", "b": "3"}:
+            assert https.send("PATCH", path, {"tags": {}, "previous": {"tags": tags}})[0] == 412, (path, tags)
+        https.ask("PATCH", path, {"tags": {}, "previous": {"tags": {"b": "2", "a": "1"}}})
+    for path in "/secrets/one", "/keys/two":
+        for date, seconds in ("exp", 4000000000), ("nbf", 1000):
+            https.ask("PATCH", path, {"attributes": {date: seconds}, "previous": {}})
+            assert https.send("PATCH", path, {"attributes": {date: None}, "previous": {}})[0] == 412
+
+
+def rules_restrict(c):
+    for name, commands in (("created", ["create --network-acls-ips 10.1.0.0/16"]),
+                           ("updated", ["create", "update --network-acls-ips 10.1.0.0/16"]),
+                           ("added", ["create --bypass None", "network-rule add --ip-address 10.1.0.0/16"])):
+        for command in commands:
+            c.kluis(f"vault {command} --name {name}")
+        fails(c, f"secret list --vault-name {name}", FORBIDDEN, "is refused")
+    c.kluis("vault create --name staged --default-action Allow --network-acls-ips 10.1.0.0/16")
+    c.kluis("vault network-rule add --name staged --ip-address 10.2.0.0/16")
+    assert access(c, "staged")[1] == "Allow"
+    rules = {"networkAcls": {"ipRules": [{"value": "10.1.0.0/16"}]}}
+    assert c.management(2).ask("PATCH", f"{VAULTS}/busy", {"properties": rules})["properties"]["networkAcls"][
+        "defaultAction"] == "Allow"
+
+    remove = "vault network-rule remove --name added --ip-address"
+    fails(c, f"{remove} 10.0.0.0/8", PARTIAL, "10.1.0.0/16 still admits a part")
+    c.kluis("vault network-rule add --name added --ip-address 10.1.2.3 10.1.2.4")
+    fails(c, f"{remove} 10.1.2.3", PARTIAL, "10.1.0.0/16 still admits")
+    c.kluis(f"{remove} 10.1.0.0/16")
+
+
+def main():
+    with Cluster(*sys.argv[1:]) as cluster:
+        cluster.create()
+        cluster.lead(1)
+        for test in (a_restore_grants_nothing_that_was_withdrawn, a_withdrawal_during_a_restore_counts,
+                     a_copy_is_as_strict_as_its_original, an_outdated_etag_fails, concurrent_patches_all_stay,
+                     outdated_previous_values_fail, rules_restrict):
+            test(cluster)
+
+
+if __name__ == "__main__":
+    main()
