@@ -4,7 +4,7 @@ import { ask, checkbox, group, input, select } from './dialog.js';
 import { actions, badge, button, code, done, failure, h, heading, link, nothing, notice, table } from './dom.js';
 import { principalOf } from './groups.js';
 import { KINDS } from './kinds.js';
-import { findVault } from './vaults.js';
+import { changeVault, findVault } from './vaults.js';
 
 const AUTHORIZATION = '/providers/Microsoft.Authorization';
 const ASSIGNEES = ['users', 'groups', 'servicePrincipals'];
@@ -47,8 +47,12 @@ const removeButton = (about, work) =>
 
 // ---- access policies
 
-const changePolicy = (vault, how, policy) =>
-  management.call('PUT', `${vault.id}/accessPolicies/${how}`, { properties: { accessPolicies: [policy] } });
+function changePolicy(vault, how, policy) {
+  // Adding permissions keeps those that the principal has, so it depends only on the permission model.
+  const partOf = ({ properties }) => [properties.enableRbacAuthorization,
+    how !== 'add' && properties.accessPolicies.find((each) => each.objectId === policy.objectId)];
+  return changeVault(vault, partOf, 'PUT', `/accessPolicies/${how}`, { properties: { accessPolicies: [policy] } });
+}
 
 function editPolicy(vault, title, policy) {
   function boxes(kind) {

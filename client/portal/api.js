@@ -39,6 +39,22 @@ function countdown(ms) {
   return () => ms - Math.max(Date.now() - wall, performance.now() - monotonic);
 }
 
+// The error for a form whose values are outdated. `what` is the start of a sentence.
+export const changedError = (what) => new ApiError(412,
+  `${what} has changed since this page was loaded, so nothing was saved. Choose Cancel and Refresh, and try again.`);
+
+// Returns a catch() handler that explains a failed condition and rethrows any other error.
+export const ifChanged = (what) => (error) => {
+  throw error.status === 412 ? changedError(what) : error;
+};
+
+export const isSame = (a, b) => JSON.stringify(a) === JSON.stringify(b);
+
+const etags = new WeakMap();
+
+// Returns the headers that make a request conditional on the ETag that came with a response body.
+export const ifMatch = (body) => (etags.has(body) ? { 'If-Match': etags.get(body) } : {});
+
 // Sends a request. Retries while the node is unreachable or busy, unless `ended` is aborted.
 async function send(url, options, ended) {
   for (let attempt = 0; ; attempt++) {
@@ -47,6 +63,7 @@ async function send(url, options, ended) {
     try {
       const response = await fetch(url, { ...options, credentials: 'omit', signal });
       const body = JSON.parse((await response.text()) || 'null');
+      if (body && response.headers.has('ETag')) etags.set(body, response.headers.get('ETag'));
       if (response.ok) return body;
       error = errorOf(response.status, body);
     } catch {
@@ -187,7 +204,7 @@ class Host {
     this.audience = audience;
   }
 
-  async call(method, path, body) {
+  async call(method, path, body, conditions) {
     const own = session;
     if (!own) throw new ApiError(401, 'You are signed out.');
     const url = new URL(this.origin + path);
@@ -197,6 +214,7 @@ class Host {
         Authorization: `Bearer ${await tokenFor(own, this.audience)}`,
         'Content-Type': 'application/json',
         'x-ms-client-request-id': crypto.randomUUID(), // lets the server apply a retried write only once
+        ...conditions,
       };
       return await send(url, { method, headers, body: JSON.stringify(body) }, own.life.signal);
     } catch (error) {

@@ -4,7 +4,7 @@ import { ask, checkbox, select, textarea } from './dialog.js';
 import {
   badge, button, code, done, facts, fill, h, heading, listing, notice, refreshButton,
 } from './dom.js';
-import { findVault } from './vaults.js';
+import { changeVault, findVault } from './vaults.js';
 
 const RULES_MAX = 1000;
 const MODES = { all: 'All addresses', rules: 'Only addresses with a rule', none: 'No address' };
@@ -38,22 +38,19 @@ const settingsOf = ({ properties: { publicNetworkAccess, networkAcls } }) => ({
   trusted: !/^none$/i.test(networkAcls.bypass),
 });
 
-function entered(data) {
+function entered(data, before) {
   const rules = [...new Set(data.get('rules').match(/[^\s,;]+/g))];
   const wrong = rules.find((rule) => !rangeOf(rule));
   if (wrong) throw new Error(`Rules: “${wrong}” must be an IP address or a CIDR range.`);
   if (rules.length > RULES_MAX) throw new Error('Rules: a vault can have at most 1,000 rules.');
+  if (data.get('mode') === 'all' && rules.some((rule) => !before.includes(rule))) {
+    throw new Error(`Admit: new rules have no effect with “${MODES.all}”. Choose “${MODES.rules}”.`);
+  }
   return { mode: data.get('mode'), rules, trusted: data.has('trusted') };
 }
 
 async function save(vault, { mode, rules, trusted }) {
-  // The API has no conditional update, so this check leaves a gap of one request.
-  const now = await management.get(vault.id);
-  if (JSON.stringify(settingsOf(now)) !== JSON.stringify(settingsOf(vault))) {
-    throw new Error('The firewall has changed since this page was loaded, so nothing was saved. ' +
-      'Choose Cancel and Refresh, and edit it again.');
-  }
-  await management.call('PATCH', vault.id, {
+  await changeVault(vault, settingsOf, 'PATCH', '', {
     properties: {
       publicNetworkAccess: mode === 'none' ? 'Disabled' : 'Enabled',
       networkAcls: {
@@ -82,7 +79,7 @@ function edit(vault, address) {
     ],
     submit: 'Save',
     async work(data) {
-      const settings = entered(data);
+      const settings = entered(data, rules);
       consent.hidden = admits(settings, address);
       if (consent.hidden || data.has('consent')) return save(vault, settings);
       fill(consent, checkbox('Save even if this locks me out', 'consent'));

@@ -8,7 +8,8 @@
 //             A way with `settings` gets those of an existing object, if the user may read them. Its
 //             `loses` names what a form for a new object would take from an object with these settings.
 //   reveal    how to show a version's content, which is fetched only when the user asks for it
-//   can       whether a version's dates can be edited, and whether it can be rolled back to
+//   can       whether a version's dates can be edited, whether it can be rolled back to, and whether
+//             the server can make a new version conditional on the current one
 import { vaultHost } from './api.js';
 import { certificateDetails, keyDetails, keySettings, operationsText } from './details.js';
 import { checkbox, input, select, textarea, timeField, timeOf } from './dialog.js';
@@ -56,7 +57,7 @@ const secrets = {
   path: 'secrets',
   one: 'secret',
   title: 'Secrets',
-  can: { editDates: true, rollBack: true },
+  can: { editDates: true, rollBack: true, setIf: true },
   columns: { 'Content type': (secret) => secret.contentType },
   ways: {
     Set: {

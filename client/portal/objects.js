@@ -1,5 +1,5 @@
 // Pages of secrets, keys and certificates: lists, versions and backups.
-import { OBJECT_NAME, checkName, lastPart, vaultHost } from './api.js';
+import { OBJECT_NAME, changedError, checkName, ifChanged, isSame, lastPart, vaultHost } from './api.js';
 import { ask, dialog, input, tagFields, tagsOf, timeField, timeOf } from './dialog.js';
 import {
   actions, badge, button, code, done, facts, fill, h, heading, link, listing, notice, refreshButton,
@@ -63,6 +63,16 @@ async function lossOf(way, vault, kind, name) {
   return versions?.value.length > 0 && 'has settings that you may not read';
 }
 
+// Fails if the version or the settings from which a form for a new version started have changed.
+async function checkCurrent(way, vault, kind, current, settings) {
+  const name = nameOf(current);
+  const { value: page } = await newestFirst(vaultHost(vault), `/${kind.path}/${name}/versions`).next();
+  const stateOf = (version) => version && [idOf(version), version.tags, version.contentType, version.attributes.enabled];
+  if (!isSame(stateOf(page.value[0]), stateOf(current)) || !isSame(await settingsOf(way, vault, name), settings)) {
+    throw changedError(`The ${kind.one}`);
+  }
+}
+
 // Returns the buttons that create a version. `current` is the latest version, or undefined for a new object.
 function makeButtons(vault, kind, current) {
   const tags = { ...current?.tags };
@@ -78,7 +88,10 @@ function makeButtons(vault, kind, current) {
         throw new Error(`Name: “${name}” exists and ${loss}, which this form would change. Open it and choose “${verb} version”.`);
       }
       const [method, end, body] = await way.request(data, settings);
-      await vaultHost(vault).call(method, `/${kind.path}/${name}${end}`, { ...body, tags: tagsOf(data) });
+      if (current) await checkCurrent(way, vault, kind, current, settings);
+      const conditions = current && kind.can.setIf && { 'If-Match': `"${lastPart(idOf(current))}"` };
+      await vaultHost(vault).call(method, `/${kind.path}/${name}${end}`, { ...body, tags: tagsOf(data) }, conditions)
+        .catch(ifChanged(`The ${kind.one}`));
       finish(`Saved ${name}.`, pageOf(vault, kind, name));
     }
     async function open() {
@@ -210,21 +223,21 @@ function versionButtons(vault, kind, version, current) {
   const { enabled, nbf, exp } = version.attributes;
   const about = `version ${shortVersion(version)}`;
   async function change(body, news) {
-    await vaultHost(vault).call('PATCH', pathOf(version), body);
+    await vaultHost(vault).call('PATCH', pathOf(version), body).catch(ifChanged('The version'));
     done(`${news} ${about}.`);
   }
   const editTags = () => ask({
     title: `Tags of ${about}`,
     fields: tagFields(version.tags),
     submit: 'Save',
-    work: (data) => change({ tags: tagsOf(data) }, 'Saved the tags of'),
+    work: (data) => change({ tags: tagsOf(data), previous: { tags: version.tags } }, 'Saved the tags of'),
   });
   const editDates = () => ask({
     title: `Dates of ${about}`,
     text: 'To remove a date, clear its field.',
     fields: [timeField('Valid from', 'nbf', nbf), timeField('Expires', 'exp', exp)],
     submit: 'Save',
-    work: (data) => change({ attributes: changedDates(data, { nbf, exp }) }, 'Saved the dates of'),
+    work: (data) => change({ attributes: changedDates(data, { nbf, exp }), previous: { nbf, exp } }, 'Saved the dates of'),
   });
   const toggle = () => change({ attributes: { enabled: !enabled } }, enabled ? 'Disabled' : 'Enabled');
   return actions(

@@ -1,5 +1,7 @@
 // Pages of vaults: the list, one vault's overview, and the deleted ones.
-import { VAULT_NAME, askForRole, ifForbidden, management, whoami } from './api.js';
+import {
+  VAULT_NAME, askForRole, changedError, ifChanged, ifForbidden, ifMatch, isSame, management, whoami,
+} from './api.js';
 import { ask, askToPurge, checkbox, input, select, tagFields, tagsOf } from './dialog.js';
 import {
   actions, badge, button, code, count, done, facts, heading, link, listing, refreshButton, remark,
@@ -29,6 +31,15 @@ export async function findVault(name) {
   throw new Error(`The vault ${name} does not exist, or you have no role that allows reading its settings.`);
 }
 
+// Sends a request that changes the vault, unless the part that the form has shown, partOf(vault), has
+// changed. Other changes since the page was loaded do no harm. The ETag covers the time after the comparison.
+export async function changeVault(vault, partOf, method, path, body) {
+  const now = await management.get(vault.id);
+  const stateOf = (each) => [each.systemData.createdAt, partOf(each)];
+  if (!isSame(stateOf(now), stateOf(vault))) throw changedError('The vault');
+  await management.call(method, vault.id + path, body, ifMatch(now)).catch(ifChanged('The vault'));
+}
+
 // ---- the list
 
 async function create(data, finish) {
@@ -37,9 +48,9 @@ async function create(data, finish) {
   const id = `${data.get('subscription')}/resourceGroups/${encodeURIComponent(data.get('group'))}${PROVIDER}/vaults/${name}`;
   const byRoles = data.get('access') === 'roles';
   const permissions = { secrets: ['all'], keys: ['all'], certificates: ['all'] };
-  // Check the name first, because the PUT would otherwise update an existing vault.
+  const taken = new Error(`Name: ${name} is taken by another vault, which may be a deleted one.`);
   const free = await management.call('POST', `${provider}/checkNameAvailability`, { name, type: 'Microsoft.KeyVault/vaults' });
-  if (!free.nameAvailable) throw new Error(`Name: ${name} is taken by another vault, which may be a deleted one.`);
+  if (!free.nameAvailable) throw taken;
   await management.call('PUT', id, {
     location: data.get('region'),
     tags: tagsOf(data),
@@ -50,6 +61,8 @@ async function create(data, finish) {
       enableRbacAuthorization: byRoles,
       accessPolicies: byRoles ? [] : [{ tenantId: whoami().tenant, objectId: whoami().id, permissions }],
     },
+  }, { 'If-None-Match': '*' }).catch((error) => {
+    throw error.status === 412 ? taken : error;
   });
   finish(`Created ${name}.`, `#/vaults/${name}/overview`);
 }
@@ -115,25 +128,28 @@ export async function vaultsPage() {
 
 // ---- a single vault
 
-function edit({ id, name, tags, properties }) {
+function edit(vault) {
+  const { name, tags, properties } = vault;
   ask({
     title: `Edit ${name}`,
     fields: [tagFields(tags), !properties.enablePurgeProtection && checkbox('Purge protection (cannot be turned off)', 'protected')],
     submit: 'Save',
     async work(data) {
-      await management.call('PATCH', id, { tags: tagsOf(data), properties: { enablePurgeProtection: data.has('protected') || undefined } });
+      await changeVault(vault, (each) => each.tags, 'PATCH', '',
+        { tags: tagsOf(data), properties: { enablePurgeProtection: data.has('protected') || undefined } });
       done(`Saved ${name}.`);
     },
   });
 }
 
-function remove({ id, name, properties }) {
+function remove(vault) {
+  const { name, properties } = vault;
   ask({
     title: `Delete ${name}`,
     text: `All secrets, keys and certificates in this vault become unusable. The vault can be recovered for ${properties.softDeleteRetentionInDays} days.`,
     submit: 'Delete',
     tone: 'primary danger',
-    work: (_, finish) => management.call('DELETE', id).then(() => finish(`Deleted ${name}.`, '#/vaults')),
+    work: (_, finish) => changeVault(vault, () => null, 'DELETE', '').then(() => finish(`Deleted ${name}.`, '#/vaults')),
   });
 }
 

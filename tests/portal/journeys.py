@@ -522,6 +522,43 @@ class Journeys:
         submit(b, "Edit", {"Admit": "All addresses", "Rules": ""}, "Save", "no rules")
         assert stored() == ("Allow", [])
 
+    def no_form_undoes_a_change(self, b):
+        def refused(change, fields, button="Save"):
+            """Runs a command while a form is open, and checks that the form then saves nothing."""
+            b.fill(fields)
+            kluis(change)
+            b.click(button)
+            b.sees("has changed since this page was loaded")
+            b.click("Cancel")
+
+        name = f"stale-{b.width}"
+        policy = f"vault set-policy --name {name} --object-id {self.robot['id']} --secret-permissions"
+        secret = f"--vault-name {name} --name db"
+        kluis(f"vault create --name {name} --tags team=a")
+        kluis(f"{policy} get list")
+        kluis(f"secret set {secret} --value one --tags team=a")
+        b.click("Vaults", name, "Access", "Edit the policy of robot")
+        refused(f"{policy} list", {})
+        b.click("Remove the policy of robot")
+        refused(f"{policy} list set", {}, "Remove")
+        assert kluis(f"vault list-policies --name {name}")[0]["permissions"]["secrets"] == ["list", "set"]
+        kluis(f"vault set-policy --name {name} --upn {USER} --secret-permissions all")
+
+        b.click("Overview", "Edit")
+        refused(f"vault update --name {name} --tags team=b", {"Tag value": "c"})
+        assert kluis(f"vault show --name {name}")["tags"] == {"team": "b"}
+        b.click("Firewall")
+        submit(b, "Edit", {"Rules": "127.0.0.1"}, "Save", "new rules have no effect")
+        b.click("Cancel", "Secrets", "db", "Edit tags…")
+        refused(f"secret set-attributes {secret} --tags team=b", {"Tag value": "c"})
+        b.click("Edit dates…")
+        refused(f"secret set-attributes {secret} --expires 2040-01-01T00:00:00Z", {"Expires": "2050-01-01T00:00"})
+        b.click("Refresh")
+        b.sees("team: b", "2040")
+        b.click("Set version")
+        refused(f"secret set {secret} --value two", {"Value": "three"}, "Set")
+        assert kluis(f"secret show {secret}")["value"] == "two"
+
     def a_reader_cannot_repair(self, b):
         role = f"--assignee {self.robot['appId']} --scope / --role"
         kluis(f"role assignment create {role}", "Key Vault Reader")
@@ -604,7 +641,7 @@ class Journeys:
         submit(b, "Generate version", {}, "Generate", "configured for HSM keys")
         b.evaluate("probe.reword = null")
         b.look("generate-key-version")
-        b.click("Protect the key…", "Allow only…", "Generate")
+        b.click("Cancel", "Generate version", "Allow only…", "Generate")
         b.sees("4 of 4")
         assert properties("held") == ["EC", "P-384", ["sign", "verify"]]
         create("held-aes", "--kty oct --size 192 --ops wrapKey")
@@ -781,7 +818,7 @@ def travel(b, journeys):
 def main():
     results = []
     try:
-        nodes = Nodes(["archive", "large", *(f"moved-{width}" for width in VAULTS),
+        nodes = Nodes(["archive", "large", *(f"{use}-{width}" for use in ("moved", "stale") for width in VAULTS),
                        *sum(VAULTS.values(), ())])
         b = Browser("ca/ca.crt", sys.argv[1])
         nodes.wait_until_well()
