@@ -111,6 +111,7 @@ static enum kl_status open_service(struct kl_node *node, char *err, size_t err_l
     node->view.audit = node->audit;
     node->view.hsm = node->hsm;
     o.authority = node->authority;
+    o.rounds = node->rounds;
     node->view.seal = node->seal_manager == NULL ? NULL : kl_seal_manager_view(node->seal_manager);
     st = st == KL_OK ? kl_dispatch_new(&o, &node->dispatch) : st;
     st = st == KL_OK ? kl_node_add_tasks(node) : st;

@@ -237,6 +237,8 @@ struct kl_call_runner {
     } holds[KL_HOLDS_MAX];
     size_t holds_n;
     uint64_t held_us; /* Time at which the first reply was held back. */
+    /* Since when the runner has held back a confirmation round, or 0; see kl_rounds_release(). */
+    uint64_t round_held_us;
     /* Audit records of the held replies, which are written before the replies are sent. */
     struct kl_audit_batch audit;
 };
@@ -523,7 +525,11 @@ KL_MUST_USE enum kl_status kl_confirm_require(struct kl_work *w, struct kl_group
 /* Returns true if a call that has this status and plan must first wait for missing proofs. */
 bool kl_confirm_is_due(struct kl_work *w, enum kl_status status, const struct kl_plan *plan);
 /* Starts that wait. On KL_OK the call is waiting and must not be touched any more. */
-KL_MUST_USE enum kl_status kl_confirm_start(struct kl_work *w);
+KL_MUST_USE enum kl_status kl_confirm_start(struct kl_call_runner *r, struct kl_work *w);
+/* A runner that has served a call before or after such a wait holds back the next round, so that the
+ * calls in the queue share it. It releases that round when the queue is empty or it must wait. */
+void kl_confirm_hold(struct kl_call_runner *r, const struct kl_work *w);
+void kl_confirm_release(struct kl_call_runner *r);
 /* Takes the result of that wait, and repeats those checks of prepare.c that it may have outdated. */
 KL_MUST_USE enum kl_status kl_confirm_finish(struct kl_work *w);
 

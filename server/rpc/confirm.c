@@ -14,6 +14,8 @@
  */
 #include "server/rpc/call.h"
 
+#include "server/raft/group/rounds.h"
+
 void kl_dispatch_set_read_leases(struct kl_dispatch *d, bool on)
 {
     atomic_store(&d->read_leases, on);
@@ -126,13 +128,31 @@ static void round_ended(struct kl_confirm *c, enum kl_status status)
     kl_work_resume(w);
 }
 
-enum kl_status kl_confirm_start(struct kl_work *w)
+void kl_confirm_hold(struct kl_call_runner *r, const struct kl_work *w)
+{
+    if (r->round_held_us == 0 && r->d->o.rounds != NULL) {
+        r->round_held_us = w->entered_us;
+    }
+}
+
+void kl_confirm_release(struct kl_call_runner *r)
+{
+    if (r->round_held_us != 0) {
+        r->round_held_us = 0;
+        kl_rounds_release(r->d->o.rounds);
+    }
+}
+
+enum kl_status kl_confirm_start(struct kl_call_runner *r, struct kl_work *w)
 {
     struct kl_proofs *p = &w->attempt.proofs;
     enum kl_status st;
 
-    w->confirm = (struct kl_confirm){
-        .proofs = p->missing, .give_up_us = w->deadline_us, .done = round_ended, .arg = w};
+    w->confirm = (struct kl_confirm){.proofs = p->missing,
+                                     .releases = w->d->o.rounds != NULL,
+                                     .give_up_us = w->deadline_us,
+                                     .done = round_ended,
+                                     .arg = w};
     p->missing = 0;
     p->by_commit = false;
     p->waited = true;
@@ -141,6 +161,7 @@ enum kl_status kl_confirm_start(struct kl_work *w)
     if ((w->confirm.proofs & KL_PROVE_LEADER) != 0 && p->leads[1] != NULL) {
         return KL_CHANGED; /* The vault's group changed again during the rounds. */
     }
+    kl_confirm_hold(r, w);
     kl_work_park(w, KL_CALL_CONFIRMING);
     st = kl_group_confirm(p->group, &w->confirm);
     if (st != KL_OK) {

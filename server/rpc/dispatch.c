@@ -293,6 +293,7 @@ enum kl_status kl_slot_begin(struct kl_call_runner *r, struct kl_work *w, bool *
     enum kl_status st = KL_OK;
 
     kl_runner_flush(r); /* The slow call must not delay the held replies. */
+    kl_confirm_release(r);
     (void)pthread_mutex_lock(&d->lock);
     t->window_own += !w->has_slot && w->attempt.replans == 0; /* Count each call only once. */
     if (t->paused_until_us != 0 && t->paused_until_us <= now_us) {
@@ -386,7 +387,7 @@ static void run(struct kl_job *job)
         }
         w = dequeue(d);
         r->serving = w == NULL ? 0 : d->taken;
-        if (w == NULL && r->holds_n == 0) {
+        if (w == NULL && r->holds_n == 0 && r->round_held_us == 0) {
             r->next_idle = d->idle;
             d->idle = r;
             d->busy--;
@@ -400,6 +401,10 @@ static void run(struct kl_job *job)
         more = want_runner(d, KL_RUNNER_SHARE);
         (void)pthread_mutex_unlock(&d->lock);
         submit(d, more);
+        if (r->round_held_us != 0 &&
+            (flush || kl_now_us(d) >= r->round_held_us + KL_ROUND_GAP_US)) {
+            kl_confirm_release(r);
+        }
         if (flush) {
             kl_runner_flush(r);
         }

@@ -33,6 +33,7 @@ struct kl_dispatch_options {
     /* Verifies access tokens. If NULL, only configured principals can authenticate. */
     struct kl_authority *authority;
     struct kl_audit *audit;
+    struct kl_rounds *rounds; /* The node's confirmation rounds; NULL if the groups have none. */
     /* Peer connections for KL_STEP_REMOTE. It may point to NULL on a single node. */
     struct kl_peers *const *peers;
     /* The number and total size of the calls in progress beyond which the callers that hold the

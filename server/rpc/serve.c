@@ -499,7 +499,7 @@ static bool carry_out(struct run *run, struct kl_work *w, struct kl_plan *plan)
             if (w->attempt.proofs.by_commit) {
                 discard_plan(w);
             }
-            run->status = kl_confirm_start(w);
+            run->status = kl_confirm_start(run->runner, w);
             if (run->status == KL_OK) {
                 return true;
             }
@@ -689,6 +689,9 @@ void kl_serve(struct kl_call_runner *r, struct kl_work *w)
     bool waits = false;
 
     kl_work_set_state(w, KL_CALL_RUNNING);
+    if (state == KL_CALL_CONFIRMING) {
+        kl_confirm_hold(r, w);
+    }
     /* A slot that was passed to this call must be taken and released even after a timeout. */
     if (state == KL_CALL_NEEDS_SLOT && kl_slot_begin(r, w, &waits) == KL_OK) {
         run.slot = w->call.slot;

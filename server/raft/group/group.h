@@ -244,6 +244,8 @@ enum kl_round_proof {
 struct kl_confirm {
     struct kl_mail mail; /* must be the first member */
     unsigned proofs;     /* a mask of enum kl_round_proof */
+    /* The caller uses kl_rounds_release() soon after the wait has begun, and after it has ended. */
+    bool releases;
     uint64_t give_up_us; /* monotonic deadline; 0 = none */
     /* Called once, on any thread, with KL_OK, KL_NOT_LEADER, KL_UNAVAILABLE or KL_TIMEOUT. */
     void (*done)(struct kl_confirm *c, enum kl_status status);

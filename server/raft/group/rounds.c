@@ -8,6 +8,10 @@
  * A call starts a round at once if none is in progress. Otherwise it shares the next one, which
  * starts when the calls before it have completed, or after KL_ROUND_GAP_US if the voters are far
  * away. A round that gets too few answers is repeated after a tick.
+ *
+ * A round costs as much CPU time as several reads. A busy node therefore collects the calls in its
+ * queue for one round (kl_rounds_release()), and asks only the fastest majority. It asks all voters
+ * if it is not busy, if an answer is late, and regularly to learn which ones are the fastest.
  */
 #include "server/raft/group/rounds.h"
 
@@ -21,6 +25,9 @@
 enum {
     WAITING_MAX = 2 * KL_CALLS_MAX,
     READ_INDEX_RETRY_US = 20000,
+    FAR_US = 3 * KL_ROUND_GAP_US, /* the round trip from which rounds overlap on a timer */
+    BUSY_CALLS = 4,               /* the number of waiting calls that makes a node busy */
+    ASK_ALL_US = 100000,
     PACKED_MAX = 64 + 32 * KL_GROUPS_MAX, /* the size of a packed kluis.peer.Round */
 };
 
@@ -37,7 +44,16 @@ struct kl_rounds {
     uint64_t arrivals;              /* number of calls so far */
     uint64_t sent, sent_us;         /* number and time of the newest round */
     bool wanted;                    /* a call waits for a round that has not been sent */
+    bool held;                      /* that round waits for kl_rounds_release() */
     struct kl_group *_Atomic timer; /* the group whose step sends that round, or NULL */
+
+    /* The newest round that went to all voters, and those that have answered it, in that order. */
+    struct {
+        uint64_t round, sent_us;
+        uint64_t nodes[KL_NODES_MAX];
+        size_t nodes_n;
+    } fastest;
+    uint64_t round_trip_us; /* how long the last call that ended had waited */
 
     struct {
         struct kl_confirm confirm;
@@ -202,6 +218,8 @@ static void collect(struct kl_rounds *r, uint64_t round, uint64_t now, struct de
             continue;
         }
         count_call(r, c, -1);
+        r->held |= c->releases;
+        r->round_trip_us = now > c->at_us ? now - c->at_us : 0;
         *at = c->next;
         c->next = NULL;
         *out->ended_tail = c;
@@ -214,31 +232,54 @@ static void collect(struct kl_rounds *r, uint64_t round, uint64_t now, struct de
 
 /* ---- sending ---- */
 
+static void add_node(const struct kl_rounds *r, uint64_t node, struct deferred *out)
+{
+    const bool old = lacks_rounds(r, node);
+    uint64_t *nodes = old ? out->old_nodes : out->nodes;
+    size_t *n = old ? &out->old_nodes_n : &out->nodes_n;
+
+    if (node != r->options.node_id && *n < KL_NODES_MAX && position(nodes, *n, node) == *n) {
+        nodes[(*n)++] = node;
+    }
+}
+
+/* Adds the fastest voters that make a majority with this node, or all if too few are known. */
 static void add_voters(const struct kl_rounds *r, const struct kl_round_facts *facts,
                        struct deferred *out)
 {
-    for (size_t i = 0; i < facts->voters_n; i++) {
-        const uint64_t node = facts->voters[i];
-        const bool old = lacks_rounds(r, node);
-        uint64_t *nodes = old ? out->old_nodes : out->nodes;
-        size_t *n = old ? &out->old_nodes_n : &out->nodes_n;
+    const size_t n = facts->voters_n;
+    size_t chosen = position(facts->voters, n, r->options.node_id) < n;
 
-        if (node != r->options.node_id && *n < KL_NODES_MAX && position(nodes, *n, node) == *n) {
-            nodes[(*n)++] = node;
+    for (size_t i = 0; chosen <= n / 2 && i < r->fastest.nodes_n; i++) {
+        if (position(facts->voters, n, r->fastest.nodes[i]) < n) {
+            add_node(r, r->fastest.nodes[i], out);
+            chosen++;
         }
+    }
+    for (size_t i = 0; chosen <= n / 2 && i < n; i++) {
+        add_node(r, facts->voters[i], out);
     }
 }
 
 /* Starts the next round if a call needs it and its time has come. */
 static void start_round(struct kl_rounds *r, uint64_t now, struct deferred *out)
 {
+    bool in_progress;
+
     r->wanted &= r->head != NULL;
-    if (!r->wanted || (r->head->request <= r->sent && now < r->sent_us + KL_ROUND_GAP_US)) {
+    in_progress = r->wanted && r->head->request <= r->sent;
+    if (!r->wanted || r->held || (in_progress && now < r->sent_us + KL_ROUND_GAP_US)) {
         return;
     }
     r->wanted = false;
     r->sent_us = now;
     out->id = r->options.first_id + ++r->sent;
+    if (atomic_load(&r->waiting) < BUSY_CALLS || now >= r->fastest.sent_us + ASK_ALL_US ||
+        (in_progress && now >= r->head->at_us + 2 * r->round_trip_us + FAR_US)) {
+        r->fastest.round = r->sent;
+        r->fastest.sent_us = now;
+        r->fastest.nodes_n = 0;
+    }
     for (uint32_t id = 0; id < KL_GROUPS_MAX; id++) {
         const struct kl_group *g = r->groups[id];
 
@@ -347,12 +388,22 @@ enum kl_status kl_group_confirm(struct kl_group *g, struct kl_confirm *c)
     *r->tail = c;
     r->tail = &c->next;
     r->wanted = true;
-    if (r->timer == NULL && r->head->request <= r->sent) {
+    r->held |= c->releases;
+    if (r->timer == NULL && r->head->request <= r->sent && r->round_trip_us >= FAR_US) {
         r->timer = g;
         kl_group_wake(g);
     }
     advance_and_unlock(r, 0, now);
     return KL_OK;
+}
+
+void kl_rounds_release(struct kl_rounds *r)
+{
+    const uint64_t now = now_us(r);
+
+    (void)pthread_mutex_lock(&r->lock);
+    r->held = false;
+    advance_and_unlock(r, 0, now);
 }
 
 bool kl_group_commit_proves_metadata(struct kl_group *g)
@@ -435,6 +486,10 @@ static void take_answers(struct kl_rounds *r, uint64_t from, const Kluis__Peer__
             note_answer(r->groups[m->groups[i]], from,
                         (struct kl_round_answer){round, m->terms[i], m->metadata_index});
         }
+    }
+    if (round == r->fastest.round && r->fastest.nodes_n < KL_NODES_MAX &&
+        position(r->fastest.nodes, r->fastest.nodes_n, from) == r->fastest.nodes_n) {
+        r->fastest.nodes[r->fastest.nodes_n++] = from;
     }
     if (r->read_index.at_once && r->groups[0] != NULL) {
         r->read_index.at_once = !logs_end_by(r, r->groups[0], round, UINT64_MAX);
@@ -573,6 +628,7 @@ void kl_group_rounds_step(struct kl_group *g)
     r->wanted |= now >= r->sent_us + tick_us;
     if (now >= r->swept_us + tick_us / 2) { /* Look for calls that have waited too long. */
         r->swept_us = now;
+        r->held = false; /* The worker that would release the round may be blocked. */
         round = UINT64_MAX;
     }
     if (r->timer == g && r->wanted && now < r->sent_us + KL_ROUND_GAP_US) {

@@ -50,6 +50,10 @@ void kl_rounds_free(struct kl_rounds *rounds);
  * waiting calls, and never blocks. */
 void kl_rounds_receive(struct kl_rounds *rounds, uint64_t from_node, struct kl_bytes packed);
 
+/* Starts the round of the calls that have kl_confirm.releases, or lets it start when its time has
+ * come. Call it when no more calls are queued, and at least every KL_ROUND_GAP_US. */
+void kl_rounds_release(struct kl_rounds *rounds);
+
 /* Notes whether a node is connected and runs release 0.19.2, which ignores rounds. Such a node
  * confirms leaders through kluis.peer.Confirm. It cannot report its metadata log, so the view lease
  * stands in for its answer. */

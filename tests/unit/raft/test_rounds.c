@@ -159,6 +159,47 @@ TEST(rounds, are_shared_by_waiting_calls)
     lab_free(lab);
 }
 
+TEST(rounds, wait_for_their_release)
+{
+    struct lab *lab = started(3);
+    struct asked a = {.c = {.proofs = KL_PROVE_LEADER, .releases = true, .done = answered}};
+
+    lab->rounds_to_deliver = 100;
+    CHECK_OK(kl_group_confirm(lab->nodes[1].group, &a.c));
+    CHECK_EQ(lab->rounds_to_deliver, 100);
+    kl_rounds_release(lab->nodes[1].rounds);
+    CHECK_EQ(lab->rounds_to_deliver, 98);
+    CHECK_OK(result_of(lab, &a));
+    CHECK_OK(kl_group_confirm(lab->nodes[1].group, &a.c)); /* This round is never released. */
+    a.times = 0;
+    CHECK_OK(result_of(lab, &a));
+    lab_free(lab);
+}
+
+/* A busy leader asks only one of the two followers, and that one may be the one that is gone. */
+TEST(rounds, turn_to_other_voters_if_the_fastest_fails)
+{
+    struct lab *lab = started(3);
+    struct asked many[10];
+
+    for (unsigned gone = 2; gone <= 3; gone++) {
+        CHECK_OK(prove(lab, 1, KL_PROVE_LEADER));
+        lab_cut(lab, 1, gone, true);
+        for (unsigned i = 0; i < 10; i++) {
+            many[i] = (struct asked){
+                .c = {.proofs = KL_PROVE_LEADER, .releases = true, .done = answered}};
+            CHECK_OK(kl_group_confirm(lab->nodes[1].group, &many[i].c));
+        }
+        kl_rounds_release(lab->nodes[1].rounds);
+        for (unsigned i = 0; i < 10; i++) {
+            CHECK_OK(result_of(lab, &many[i]));
+        }
+        lab_cut(lab, 1, gone, false);
+        lab_converge_stored(lab);
+    }
+    lab_free(lab);
+}
+
 TEST(rounds, are_repeated_after_a_loss_and_end_with_the_group)
 {
     struct lab *lab = started(3);

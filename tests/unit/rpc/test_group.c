@@ -267,6 +267,7 @@ static void node_open(struct node *n, bool first, struct kl_seal *seal,
     CHECK_OK(kl_audit_new(NULL, 1 << 20, 2, &n->audit, err, sizeof err));
     o.pool = n->pool;
     o.audit = n->audit;
+    o.rounds = n->rounds;
     CHECK_OK(kl_dispatch_new(&o, &n->dispatch));
     admin.permission_mask = UINT64_MAX >> 22 & ~1ull; /* all permissions below "node" */
     kl_auth_token_hash(kl_bytes_str("t"), admin.token_sha256);
