@@ -435,7 +435,7 @@
 /* Maximum bytes of audit lines that a worker buffers. */
 #define KL_AUDIT_BATCH_MAX 16384
 /* How long a thread waits for another thread's audit write before treating it as hung. */
-#define KL_AUDIT_WAIT_MS 200
+#define KL_AUDIT_WAIT_MS 1000
 /* Interval at which a failing audit log is retried. */
 #define KL_AUDIT_AGAIN_MS 250
 /* Maximum bytes in one audit line. */

@@ -1,6 +1,8 @@
 /* Checks the filter of an audit search, names its gaps, and merges pages. */
 #include "proto/audit_search.h"
 
+#include "common/hash.h"
+
 #include "common/limits.h"
 #include "common/names.h"
 #include "common/os/datetime.h"
@@ -205,13 +207,25 @@ const char *kl_audit_next_token(const struct kl_audit_query *q, const struct kl_
                : c->page->next_page_token;
 }
 
-/* Returns an upper bound for the time of a node's next record. */
-static const char *next_time(const struct kl_audit_cursor *c)
+const char *kl_audit_next_time(const struct kl_audit_cursor *c)
 {
     if (c->taken < c->page->n_records) {
         return c->page->records[c->taken]->time;
     }
     return c->page->reached[0] == '\0' ? "9999" : c->page->reached;
+}
+
+static bool is_at_copy(const struct kl_audit_cursor *c)
+{
+    return c->taken < c->page->n_records && c->page->records[c->taken]->copied_from != 0;
+}
+
+/* A record is never older than its copies, and has more details, so it also wins a tie. */
+static bool comes_first(const struct kl_audit_cursor *a, const struct kl_audit_cursor *b)
+{
+    const int order = strcmp(kl_audit_next_time(a), kl_audit_next_time(b));
+
+    return order > 0 || (order == 0 && is_at_copy(b) && !is_at_copy(a));
 }
 
 size_t kl_audit_newest(const struct kl_audit_query *q, struct kl_audit_cursor *cursors, size_t n)
@@ -226,9 +240,33 @@ size_t kl_audit_newest(const struct kl_audit_query *q, struct kl_audit_cursor *c
             c->taken++;
         }
         if (c->page != NULL && kl_audit_next_token(q, c)[0] != '\0' &&
-            (best == n || strcmp(next_time(c), next_time(&cursors[best])) > 0)) {
+            (best == n || comes_first(c, &cursors[best]))) {
             best = i;
         }
     }
     return best;
+}
+
+bool kl_audit_is_new(const struct kl_audit_shown *shown, const Kluis__V1__AuditRecord *r)
+{
+    /* A change can have several lines, so these three numbers differ. */
+    const uint64_t as_record = r->change, as_copy = r->change + (UINT64_C(1) << 47);
+    const uint64_t as_line = as_copy + kl_hash(KL_HASH_START, r->details, strlen(r->details));
+
+    if (r->change == 0) {
+        return true;
+    }
+    if (r->copied_from == 0) {
+        if (shown->has(shown->set, as_copy)) {
+            return false;
+        }
+        shown->add(shown->set, as_record);
+        return true;
+    }
+    if (shown->has(shown->set, as_record) || shown->has(shown->set, as_line)) {
+        return false;
+    }
+    shown->add(shown->set, as_copy);
+    shown->add(shown->set, as_line);
+    return true;
 }

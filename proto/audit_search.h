@@ -113,5 +113,17 @@ const char *kl_audit_next_token(const struct kl_audit_query *q, const struct kl_
 /* Returns the index of the cursor with the newest remaining match, or n if none remains. If that
  * cursor is at the end of its page, the order depends on the node's next page. */
 size_t kl_audit_newest(const struct kl_audit_query *q, struct kl_audit_cursor *cursors, size_t n);
+/* Returns an upper bound for the time of the next record of a cursor that has a page. */
+const char *kl_audit_next_time(const struct kl_audit_cursor *c);
+
+/* The reader's memory of the changes that it has shown. It may forget the oldest numbers. */
+struct kl_audit_shown {
+    bool (*has)(void *set, uint64_t number);
+    void (*add)(void *set, uint64_t number);
+    void *set;
+};
+/* Returns false if the merge has already shown this record's change from another source. The node
+ * that served a change has its record, unless it died too early, and each replica has a copy. */
+bool kl_audit_is_new(const struct kl_audit_shown *shown, const Kluis__V1__AuditRecord *r);
 
 #endif

@@ -6,6 +6,7 @@
 
 #include "common/alloc.h"
 #include "common/os/os.h"
+#include "server/audit/copies.h"
 #include "server/audit/coverage.h"
 #include "server/audit/file.h"
 #include "server/audit/line.h"
@@ -13,8 +14,11 @@
 #include "server/audit/refused.h"
 #include "server/audit/repeats.h"
 #include "server/audit/search.h"
+#include "server/audit/space.h"
 #include "server/audit/streams.h"
+#include "server/audit/writer.h"
 #include "server/runtime/clock.h"
+#include "server/runtime/log.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -23,26 +27,29 @@
 #include <stdatomic.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/stat.h>
 #include <time.h>
 
 enum sink { TO_FILE, TO_SYSLOG, TO_STDOUT, SINKS };
 enum {
-    SPACE_CHECK_BYTES = 64 << 10, /* Bytes written between two checks of the free space. */
-    /* The records of first reads leave this much of the stores' reserve. */
-    RESERVE_MIN = KL_STORE_BALLAST / 3 * 2,
-    POSTED_MAX = 4 << 20, /* Bytes of records that may wait for the audit thread. */
+    RESERVE_BYTES = 16 << 20,
+    /* While changes follow each other this quickly, the mark for a crash stays between them. */
+    LINGER_MS = 10,
 };
 
 struct kl_audit {
     enum kl_audit_format format;
-    bool refuse;
-    bool to[SINKS];        /* The enabled sinks. With none, auditing is off and no thread runs. */
-    bool protects_reserve; /* Reads may be summarized to leave disk space for the stores. */
+    bool refuse, refuse_values;
+    bool to[SINKS]; /* The enabled sinks. With none, auditing is off and no thread runs. */
     atomic_bool summarizes_reads;
+    atomic_bool spent; /* The file is the only sink, and its reserve is spent. */
     struct kl_refusals refusals;
     struct kl_repeats repeats;
     struct kl_long_term *long_term;
+    struct kl_copies *copies;
+    /* The calls of kl_audit_change_begin() without a record yet, by their `long_term`. */
+    atomic_uint changes[2];
+    _Atomic uint64_t changed_ms, linger_until_ms; /* Both are monotonic; the second may be 0. */
+    atomic_uint marked; /* The flags of `run_flags` that no thread is about to clear. */
     /* The number of summary intervals and pieces of background work whose records are not written
      * yet. The audit thread subtracts `work_ended` after it has written the posted records. */
     atomic_int intervals, work, work_ended;
@@ -61,19 +68,14 @@ struct kl_audit {
     _Atomic uint64_t skipped;
     _Atomic uint64_t records; /* Number of the last record in the hash chain. */
     atomic_bool fails;        /* No sink accepted the last record. */
-    atomic_bool hangs;    /* The current writer has been blocked for more than KL_AUDIT_WAIT_MS. */
-    atomic_bool owing;    /* Some sink has lost records and still needs a line that reports this. */
-    pthread_mutex_t lock; /* Protects the next four members, and is never held during I/O. */
-    pthread_cond_t free;  /* Signalled when the writer finishes. It uses CLOCK_MONOTONIC. */
-    bool writing;
-    size_t waiting;
-    struct kl_buf posted;
-    /* Only the thread between enter() and leave() uses the remaining members. */
+    atomic_bool owing; /* Some sink has lost records and still needs a line that reports this. */
+    struct kl_writer writer;
+    /* Only the writer uses the remaining members. */
     struct kl_audit_file file;
     bool running;
     unsigned run_flags;     /* The mask of enum kl_run_flag that was saved last. */
     uint64_t lost_since_ms; /* If not 0, the start of the file's unreported loss. */
-    size_t unchecked;       /* Bytes written since the last check of the free space. */
+    struct kl_audit_reserve reserve;
     struct kl_audit_streams streams;
     uint64_t
         unreported[SINKS]; /* For each sink, the lost records that no line in it reports yet. */
@@ -84,79 +86,39 @@ static bool is_on(const struct kl_audit *a)
     return a->to[TO_FILE] || a->to[TO_SYSLOG] || a->to[TO_STDOUT];
 }
 
-/* ---- one writer at a time ---- */
-
-/* Returns the CLOCK_MONOTONIC time `ms` from now. Waits cannot use struct kl_clock, which keeps
- * counting while the machine is suspended. */
-static struct timespec in_ms(unsigned ms)
+static uint64_t now_ms(void)
 {
-    return kl_os_deadline(ms * UINT64_C(1000));
+    return kl_clock_mono_us(&kl_real_clock) / 1000;
 }
 
-/* Waits until this thread is the only writer. With `limited` it returns false if another writer
- * stays blocked for KL_AUDIT_WAIT_MS. */
-static bool enter(struct kl_audit *a, bool limited)
-{
-    struct timespec until = {.tv_sec = 0};
-    int rc = 0;
+/* ---- disk space ---- */
 
-    (void)pthread_mutex_lock(&a->lock);
-    if (a->writing && limited) {
-        until = in_ms(KL_AUDIT_WAIT_MS);
-        rc = atomic_load(&a->hangs) ? ETIMEDOUT : 0;
-    }
-    a->waiting++;
-    while (a->writing && rc == 0) {
-        rc = limited ? pthread_cond_clockwait(&a->free, &a->lock, CLOCK_MONOTONIC, &until)
-                     : pthread_cond_wait(&a->free, &a->lock);
-    }
-    a->waiting--;
-    if (a->writing) {
-        atomic_store(&a->hangs, true);
-    } else {
-        a->writing = true;
-        rc = 0;
-    }
-    (void)pthread_mutex_unlock(&a->lock);
-    return rc == 0;
-}
-
-static void leave(struct kl_audit *a)
-{
-    (void)pthread_mutex_lock(&a->lock);
-    a->writing = false;
-    atomic_store(&a->hangs, false);
-    if (a->waiting != 0) {
-        (void)pthread_cond_signal(&a->free);
-    }
-    (void)pthread_mutex_unlock(&a->lock);
-}
-
-/* ---- the stores' reserve ---- */
-
-/* Returns true if the open file shares the stores' disk, and filling that disk would lose the
- * records of reads anyway. Other sinks and `refuse` must keep a record of every read. */
-static bool may_protect_reserve(const struct kl_audit *a, const char *data_dir)
-{
-    struct stat data;
-
-    return !a->to[TO_SYSLOG] && !a->to[TO_STDOUT] && !a->refuse && data_dir != NULL &&
-           stat(data_dir, &data) == 0 && data.st_dev == a->file.trail.device;
-}
-
-/* Decides whether reads are summarized, after a write of n bytes. A store on a full disk releases
- * its reserve for revocations and purges, and a busy reader's records would fill it in seconds. */
+/* Decides whether reads are summarized or refused, after a write of n bytes. A busy reader's
+ * records would spend the reserve in seconds. Other sinks and `refuse` get every record. */
 static void check_space(struct kl_audit *a, size_t n)
 {
-    const bool was_low = atomic_load(&a->summarizes_reads);
-    uint64_t free_bytes = UINT64_MAX;
+    const bool alone = !a->to[TO_SYSLOG] && !a->to[TO_STDOUT];
+    bool summarizes;
 
-    a->unchecked += n;
-    if (a->protects_reserve && (was_low || a->unchecked >= SPACE_CHECK_BYTES)) {
-        a->unchecked = 0;
-        atomic_store(&a->summarizes_reads,
-                     kl_trail_space_is_low(&a->file.trail, was_low, &free_bytes));
-        atomic_store(&a->repeats.no_space, free_bytes < RESERVE_MIN);
+    kl_audit_reserve_update(&a->reserve, &a->file.trail, n);
+    summarizes = alone && !a->refuse && a->reserve.low;
+    if (summarizes != a->summarizes_reads) {
+        a->summarizes_reads = summarizes;
+        if (summarizes) {
+            kl_log(KL_LOG_WARN, "audit",
+                   "repeated reads are summarized, because the disk is nearly full; free space or "
+                   "move audit_file to another file system");
+        } else {
+            kl_log(KL_LOG_INFO, "audit", "the disk has space, so every read is recorded again");
+        }
+    }
+    if ((summarizes && a->reserve.in_use) != a->repeats.on_reserve) {
+        a->repeats.on_reserve = summarizes && a->reserve.in_use;
+    }
+    if (alone && a->reserve.spent != a->spent) {
+        a->spent = a->reserve.spent;
+        a->repeats.no_space = a->reserve.spent && !a->refuse;
+        (void)sem_post(&a->wake); /* The audit thread watches for free space. */
     }
 }
 
@@ -223,24 +185,90 @@ static void note_earlier_loss(struct kl_audit *a, uint64_t records)
     a->unreported[TO_FILE] += records;
 }
 
+static unsigned flags_of_change(bool long_term)
+{
+    return KL_RUN_RECENT_RECORDS | (long_term ? KL_RUN_RECENT_COPIES : 0);
+}
+
+static unsigned flags_of_run(struct kl_audit *a)
+{
+    unsigned flags = a->work != 0 || a->changes[true] != 0 ? flags_of_change(true) : 0;
+
+    if (a->linger_until_ms != 0 && (a->stop || now_ms() >= a->linger_until_ms)) {
+        a->linger_until_ms = 0;
+    }
+    if (a->intervals != 0 || a->lost_since_ms != 0 || a->writer.keeps || a->changes[false] != 0 ||
+        a->linger_until_ms != 0) {
+        flags |= KL_RUN_RECENT_RECORDS;
+    }
+    return flags | (kl_long_term_has_loss(a->long_term) ? KL_RUN_EARLIER_COPIES : 0);
+}
+
 static void save_run(struct kl_audit *a)
 {
-    unsigned flags = a->work != 0 ? KL_RUN_RECENT_RECORDS | KL_RUN_RECENT_COPIES : 0;
+    unsigned flags = flags_of_run(a);
 
-    flags |= a->intervals != 0 || a->lost_since_ms != 0 ? KL_RUN_RECENT_RECORDS : 0;
-    flags |= kl_long_term_has_loss(a->long_term) ? KL_RUN_EARLIER_COPIES : 0;
     if ((flags != a->run_flags || !a->running) && a->to[TO_FILE]) {
+        /* A change that begins now either sees the cleared flag, or is seen by the second look. */
+        a->marked &= flags;
+        flags |= flags_of_run(a);
         kl_coverage_save_run(&a->coverage, flags, !a->running);
-        a->run_flags = flags;
+        a->marked = a->run_flags = flags;
         a->running = true;
     }
 }
 
-/* Writes whole lines to every sink; call it between enter() and leave(). With no lines it only
- * reports lost records and reopens the file if necessary. */
-static void write_all(struct kl_audit *a, const char *lines, size_t n, size_t records)
+/* Counts records that could not be passed to the sinks. */
+static void skip(struct kl_audit *a, size_t records)
+{
+    (void)atomic_fetch_add(&a->lost, records);
+    (void)atomic_fetch_add(&a->skipped, records);
+    if (!atomic_exchange(&a->owing, true)) {
+        (void)sem_post(&a->wake);
+    }
+}
+
+/* Keeps the last `records` of the lines in memory, until a sink accepts them. */
+static void keep(struct kl_audit *a, const char *lines, size_t n, size_t records)
+{
+    if (kl_writer_keep(&a->writer, lines, n, records) != KL_OK) {
+        skip(a, records);
+    }
+    (void)sem_post(&a->wake);
+}
+
+/* Offers the kept lines to the sinks, one by one. Returns true if none remains. */
+static bool write_kept(struct kl_audit *a)
+{
+    while (a->writer.keeps) {
+        kl_audit_line line;
+        const size_t n = kl_writer_first_kept(&a->writer, line);
+        bool missed[SINKS], taken = false;
+
+        for (enum sink sink = TO_FILE; sink < SINKS; sink++) {
+            missed[sink] = a->to[sink] && give(a, sink, line, n, 1) != 0;
+            taken = taken || (a->to[sink] && !missed[sink]);
+        }
+        if (!taken && !a->stop) {
+            return false;
+        }
+        a->lost += !taken;
+        for (enum sink sink = TO_FILE; sink < SINKS; sink++) {
+            a->unreported[sink] += missed[sink];
+        }
+        kl_writer_drop_kept(&a->writer, n);
+    }
+    return true;
+}
+
+/* Writes whole lines to every sink; call it as the writer. With no lines it only
+ * reports lost records and reopens the file if necessary. With `must_last`, lines that no sink
+ * accepts are kept instead of lost. */
+static void write_lines(struct kl_audit *a, const char *lines, size_t n, size_t records,
+                        bool must_last)
 {
     const uint64_t skipped = atomic_exchange(&a->skipped, 0);
+    const bool in_order = write_kept(a);
     size_t fewest = records;
     bool fails = true;
     bool owing = false;
@@ -252,13 +280,20 @@ static void write_all(struct kl_audit *a, const char *lines, size_t n, size_t re
             continue;
         }
         a->unreported[sink] += skipped;
-        if (report_losses(a, sink)) {
+        if (in_order && report_losses(a, sink)) {
             left = give(a, sink, lines, n, records);
         }
         a->unreported[sink] += left;
         fewest = left < fewest ? left : fewest;
         fails = fails && a->unreported[sink] != 0;
         owing = owing || a->unreported[sink] != 0;
+    }
+    if (must_last && fewest != 0) {
+        for (enum sink sink = TO_FILE; sink < SINKS; sink++) {
+            a->unreported[sink] -= a->to[sink] ? fewest : 0;
+        }
+        keep(a, lines, n, fewest);
+        fewest = 0;
     }
     check_space(a, n);
     save_run(a);
@@ -275,7 +310,12 @@ static void write_all(struct kl_audit *a, const char *lines, size_t n, size_t re
     }
 }
 
-/* Writes one line to every sink and to the long-term log, between enter() and leave(). */
+static void write_all(struct kl_audit *a, const char *lines, size_t n, size_t records)
+{
+    write_lines(a, lines, n, records, false);
+}
+
+/* Writes one line to every sink and to the long-term log, as the writer. */
 static void write_long_term(struct kl_audit *a, const char *principal, const char *line, size_t n)
 {
     write_all(a, line, n, 1);
@@ -287,22 +327,7 @@ static void write_long_term(struct kl_audit *a, const char *principal, const cha
     }
 }
 
-/* Counts records that could not be passed to the sinks. */
-static void skip(struct kl_audit *a, unsigned records)
-{
-    (void)atomic_fetch_add(&a->lost, records);
-    (void)atomic_fetch_add(&a->skipped, records);
-    if (!atomic_exchange(&a->owing, true)) {
-        (void)sem_post(&a->wake);
-    }
-}
-
 /* ---- the thread ---- */
-
-static uint64_t now_ms(void)
-{
-    return kl_clock_mono_us(&kl_real_clock) / 1000;
-}
 
 static int repeats_due_ms(struct kl_audit *a)
 {
@@ -321,14 +346,17 @@ static void wait_for_work(struct kl_audit *a)
     if (repeats_ms >= 0 && (due_ms < 0 || due_ms > repeats_ms)) {
         due_ms = repeats_ms;
     }
-    if ((atomic_load(&a->owing) || kl_long_term_should_retry(a->long_term)) &&
+    if (a->linger_until_ms != 0 && (due_ms < 0 || due_ms > 5 * LINGER_MS)) {
+        due_ms = 5 * LINGER_MS;
+    }
+    if ((a->owing || a->writer.keeps || a->spent || kl_long_term_should_retry(a->long_term)) &&
         (due_ms < 0 || due_ms > KL_AUDIT_AGAIN_MS)) {
         due_ms = KL_AUDIT_AGAIN_MS;
     }
     if (due_ms < 0) {
         rc = sem_wait(&a->wake);
     } else {
-        until = in_ms((unsigned)due_ms);
+        until = kl_os_deadline((uint64_t)due_ms * 1000);
         rc = sem_clockwait(&a->wake, CLOCK_MONOTONIC, &until);
     }
     assert(rc == 0 || errno == EINTR || errno == ETIMEDOUT);
@@ -359,9 +387,9 @@ static void write_repeated(void *arg, struct kl_audit_record *record)
 
     record->time_ms = kl_real_clock.wall_ms(kl_real_clock.ctx);
     n = kl_line_record(a->format, record, line);
-    (void)enter(a, false);
-    write_all(a, line, n, 1);
-    leave(a);
+    (void)kl_writer_enter(&a->writer, false);
+    write_lines(a, line, n, 1, a->refuse_values && strcmp(record->status, "OK") == 0);
+    kl_writer_leave(&a->writer);
 }
 
 /* Ends the interval of the principals' summaries. First reads that got no record are reported
@@ -373,7 +401,7 @@ static void write_repeats(struct kl_audit *a)
     if (!kl_repeats_take(&a->repeats, write_repeated, a)) {
         return;
     }
-    (void)enter(a, false);
+    (void)kl_writer_enter(&a->writer, false);
     unrecorded = a->repeats.unrecorded - a->unrecorded_reported;
     a->unrecorded_reported += unrecorded;
     if (unrecorded != 0 || a->unreported[TO_FILE] != 0) {
@@ -381,26 +409,22 @@ static void write_repeats(struct kl_audit *a)
     }
     (void)atomic_fetch_sub(&a->intervals, 1);
     write_all(a, NULL, 0, 0);
-    leave(a);
+    kl_writer_leave(&a->writer);
 }
 
 /* Writes the records of kl_audit_post(). Workers can write between two of them. */
 static void write_posted(struct kl_audit *a)
 {
     const int ended = atomic_exchange(&a->work_ended, 0);
-    struct kl_buf lines;
+    struct kl_buf lines = kl_writer_take_posted(&a->writer);
 
-    (void)pthread_mutex_lock(&a->lock);
-    lines = a->posted;
-    a->posted = KL_BUF(POSTED_MAX);
-    (void)pthread_mutex_unlock(&a->lock);
     for (size_t at = 0; at < lines.len;) {
         const char *line = (const char *)lines.ptr + at;
         const size_t n = (size_t)((const char *)memchr(line, '\n', lines.len - at) + 1 - line);
 
-        (void)enter(a, false);
+        (void)kl_writer_enter(&a->writer, false);
         write_long_term(a, "", line, n);
-        leave(a);
+        kl_writer_leave(&a->writer);
         at += n;
     }
     kl_buf_wipe(&lines);
@@ -420,11 +444,11 @@ static void *run(void *arg)
             write_repeats(a);
         }
         write_posted(a);
-        (void)enter(a, false);
+        (void)kl_writer_enter(&a->writer, false);
         write_refused(a, stop);
         (void)kl_long_term_report(a->long_term, stop);
         write_all(a, NULL, 0, 0);
-        leave(a);
+        kl_writer_leave(&a->writer);
         if (atomic_exchange(&a->coverage_due, false) || atomic_load(&a->coverage.unsaved)) {
             (void)kl_coverage_update(&a->coverage, false, NULL);
         }
@@ -460,14 +484,14 @@ static void release(struct kl_audit *a)
 
     kl_audit_file_close(&a->file);
     kl_long_term_free(a->long_term);
+    kl_copies_free(a->copies);
     if (a->running) {
         kl_coverage_end_run(&a->coverage, a->run_flags, last_ms);
     }
     if (a->streams.syslog_fd >= 0) {
         (void)close(a->streams.syslog_fd);
     }
-    (void)pthread_cond_destroy(&a->free);
-    (void)pthread_mutex_destroy(&a->lock);
+    kl_writer_done(&a->writer);
     (void)sem_destroy(&a->wake);
     kl_refusals_done(&a->refusals);
     (void)pthread_mutex_destroy(&a->repeats.lock);
@@ -481,8 +505,17 @@ static enum kl_status begin_run(struct kl_audit *a, const struct kl_audit_option
                                 size_t err_len)
 {
     const unsigned missing = kl_coverage_last_run(&a->coverage);
-    const enum kl_status st = o->long_term_bytes == 0 ? KL_OK : kl_long_term_open(o, &a->long_term);
+    enum kl_status st = KL_OK;
 
+    kl_audit_reserve_init(&a->reserve, &a->file.trail, o->data_dir, RESERVE_BYTES);
+    check_space(a, 0);
+    if (o->long_term_bytes != 0) {
+        st = kl_long_term_open(o, KL_AUDIT_LONG_TERM_FILE,
+                               KL_AUDIT_LONG_TERM_DIR "/search-coverage", &a->long_term);
+    }
+    if (a->long_term != NULL) {
+        st = kl_copies_open(o, &a->copies);
+    }
     if (st != KL_OK) {
         (void)snprintf(err, err_len, "cannot open the long-term audit log: %s",
                        st == KL_TOO_LARGE ? "data_dir is too long" : "out of memory");
@@ -515,15 +548,14 @@ enum kl_status kl_audit_open(const struct kl_audit_options *o, struct kl_audit *
     }
     a->format = o->format;
     a->refuse = o->refuse;
-    a->posted = KL_BUF(POSTED_MAX);
+    a->refuse_values = o->refuse || o->refuse_values;
     a->to[TO_FILE] = o->path != NULL;
     a->to[TO_SYSLOG] = o->to_syslog;
     a->to[TO_STDOUT] = o->to_stdout;
     a->file.trail.fd = a->file.chain_fd = -1;
     a->streams = (struct kl_audit_streams){
         .syslog_path = o->syslog_path == NULL ? "/dev/log" : o->syslog_path, .syslog_fd = -1};
-    (void)pthread_mutex_init(&a->lock, NULL);
-    (void)pthread_cond_init(&a->free, NULL);
+    kl_writer_init(&a->writer);
     kl_refusals_init(&a->refusals);
     (void)pthread_mutex_init(&a->repeats.lock, NULL);
     (void)pthread_mutex_init(&a->coverage.lock, NULL);
@@ -533,8 +565,6 @@ enum kl_status kl_audit_open(const struct kl_audit_options *o, struct kl_audit *
     (void)rc;
     if (a->to[TO_FILE]) {
         st = kl_audit_file_open(&a->file, o, err, err_len);
-        a->protects_reserve = may_protect_reserve(a, o->data_dir);
-        a->unchecked = SPACE_CHECK_BYTES;
     }
     if (st == KL_OK &&
         kl_coverage_init(&a->coverage, a->to[TO_FILE] ? &a->file.trail : NULL, o) != KL_OK) {
@@ -583,17 +613,52 @@ void kl_audit_free(struct kl_audit *audit)
 
 void kl_audit_flush(struct kl_audit *audit, struct kl_audit_batch *batch)
 {
-    if (batch->records == 0) {
+    const bool must_last = batch->discloses && audit->refuse_values;
+    const bool ends_changes = batch->changes[false] != 0 || batch->changes[true] != 0;
+    bool entered;
+
+    if (batch->records == 0 && !ends_changes) {
         return;
     }
-    if (enter(audit, true)) {
-        write_all(audit, batch->lines, batch->len, batch->records);
-        leave(audit);
+    entered = kl_writer_enter(&audit->writer, true);
+    if (entered) {
+        write_lines(audit, batch->lines, batch->len, batch->records, must_last);
+    } else if (must_last) {
+        keep(audit, batch->lines, batch->len, batch->records);
     } else {
         skip(audit, batch->records);
     }
-    batch->len = 0;
-    batch->records = 0;
+    if (ends_changes) {
+        audit->changes[false] -= batch->changes[false];
+        audit->changes[true] -= batch->changes[true];
+    }
+    if (entered) {
+        save_run(audit);
+        kl_writer_leave(&audit->writer);
+    }
+    memset(batch, 0, offsetof(struct kl_audit_batch, lines));
+}
+
+void kl_audit_change_begin(struct kl_audit *audit, bool long_term)
+{
+    const uint64_t time_ms = now_ms();
+    const unsigned flags = flags_of_change(long_term);
+
+    audit->changes[long_term]++;
+    if (time_ms < atomic_exchange(&audit->changed_ms, time_ms) + LINGER_MS &&
+        atomic_exchange(&audit->linger_until_ms, time_ms + LINGER_MS) == 0) {
+        (void)sem_post(&audit->wake);
+    }
+    if (audit->to[TO_FILE] && (audit->marked & flags) != flags &&
+        kl_writer_enter(&audit->writer, true)) {
+        save_run(audit);
+        kl_writer_leave(&audit->writer);
+    }
+}
+
+void kl_audit_keep_copies(struct kl_audit *audit, const char *principal, struct kl_bytes lines)
+{
+    kl_copies_write(audit->copies, principal, lines);
 }
 
 /* Writes a record on its own, because its copy names its place in the audit file. */
@@ -602,9 +667,9 @@ static void add_long_term(struct kl_audit *a, const struct kl_audit_record *reco
     kl_audit_line line;
     const size_t n = kl_line_record(a->format, record, line);
 
-    if (enter(a, true)) {
+    if (kl_writer_enter(&a->writer, true)) {
         write_long_term(a, record->principal == NULL ? "" : record->principal, line, n);
-        leave(a);
+        kl_writer_leave(&a->writer);
     } else {
         kl_long_term_lose(a->long_term, record->time_ms);
         skip(a, 1);
@@ -643,6 +708,7 @@ bool kl_audit_add(struct kl_audit *audit, struct kl_audit_batch *batch,
     }
     batch->len += kl_line_record(audit->format, record, batch->lines + batch->len);
     batch->records++;
+    batch->discloses = batch->discloses || record->discloses;
     return false;
 }
 
@@ -650,8 +716,7 @@ void kl_audit_write(struct kl_audit *audit, const struct kl_audit_record *record
 {
     struct kl_audit_batch batch;
 
-    batch.len = 0;
-    batch.records = 0;
+    memset(&batch, 0, offsetof(struct kl_audit_batch, lines));
     (void)kl_audit_add(audit, &batch, record);
     kl_audit_flush(audit, &batch);
 }
@@ -666,13 +731,9 @@ void kl_audit_post(struct kl_audit *audit, const struct kl_audit_record *record)
 {
     kl_audit_line line;
     const size_t n = kl_line_record(audit->format, record, line);
-    enum kl_status st;
 
     assert(is_on(audit));
-    (void)pthread_mutex_lock(&audit->lock);
-    st = kl_buf_put(&audit->posted, line, n);
-    (void)pthread_mutex_unlock(&audit->lock);
-    if (st != KL_OK) {
+    if (kl_writer_post(&audit->writer, line, n) != KL_OK) {
         kl_long_term_lose(audit->long_term, record->time_ms);
         skip(audit, 1);
     }
@@ -703,13 +764,19 @@ bool kl_audit_is_on(const struct kl_audit *audit)
 
 bool kl_audit_takes(const struct kl_audit *audit)
 {
-    return !audit->refuse || !kl_audit_fails(audit);
+    return !audit->refuse || !(audit->fails || audit->writer.hangs || audit->writer.keeps);
+}
+
+bool kl_audit_takes_values(const struct kl_audit *audit)
+{
+    return !audit->refuse_values ||
+           !(audit->fails || audit->writer.hangs || audit->writer.keeps || audit->spent);
 }
 
 bool kl_audit_fails(const struct kl_audit *audit)
 {
-    return atomic_load(&audit->fails) || atomic_load(&audit->hangs) ||
-           audit->repeats.unrecorded != audit->unrecorded_reported;
+    return audit->fails || audit->writer.hangs || audit->writer.keeps ||
+           !kl_audit_takes_values(audit) || audit->repeats.unrecorded != audit->unrecorded_reported;
 }
 
 void kl_audit_sum_up_every(struct kl_audit *audit, unsigned interval_ms)
@@ -749,13 +816,13 @@ static bool write_summaries(struct kl_audit *a, struct kl_audit_search *s)
                                   "repeated calls only every five minutes";
     uint64_t since_ms;
 
-    if (!enter(a, true)) {
+    if (!kl_writer_enter(&a->writer, true)) {
         return false;
     }
     write_refused(a, s->query->vault[0] == '\0');
     check_space(a, 0);
     since_ms = unwritten_since_ms(a);
-    leave(a);
+    kl_writer_leave(&a->writer);
     if (!atomic_load(&a->summarizes_reads)) {
         write_repeats(a);
     } else if (repeats_due_ms(a) >= 0) {
@@ -774,10 +841,13 @@ enum kl_status kl_audit_search(struct kl_audit *audit, struct kl_audit_search *s
     if (!audit->to[TO_FILE]) {
         return KL_NOT_FOUND;
     }
+    if (search->in_copies) {
+        return kl_copies_search(audit->copies, search);
+    }
     search->copied_from_ms = kl_long_term_answers_from_ms(audit->long_term, search->query);
     losing = first && (!write_summaries(audit, search) ||
                        audit->coverage.values[KL_COVERAGE_UNREPORTED] != 0 ||
-                       atomic_load(&audit->skipped) != 0);
+                       atomic_load(&audit->skipped) != 0 || audit->writer.keeps);
     st = kl_trail_search(&audit->file.trail, kl_long_term_trail(audit->long_term), search);
     /* The last step checks again, because a rotation may have deleted a file during the search. */
     st = st == KL_OK && (first || !search->more)

@@ -6,7 +6,11 @@
  * thread. If the writer blocks on the disk, other threads wait for KL_AUDIT_WAIT_MS once and then
  * stop waiting until it recovers; their records are lost and counted. A background thread writes
  * summaries of repeated calls (refused.h, repeats.h) and retries failed sinks. The records of rare
- * calls are also copied to a second set of files (long_term.h).
+ * calls are also copied to a second set of files (long_term.h), and to the other replicas
+ * (copies.h).
+ * A call that discloses a value is refused while the log fails, or once its reserve of disk space
+ * (space.h) is nearly spent. The records of those in progress when a failure begins wait in memory
+ * until a sink accepts them.
  * With KL_AUDIT_AZURE the file is tamper-evident (common/formats/chain.h). Each line has a number
  * and a keyed hash, and `kluis audit verify` detects changed, removed, reordered and truncated
  * records. KL_AUDIT_KLUIS has no hashes: programs depend on the members of its lines and their
@@ -24,6 +28,7 @@
 #ifndef KL_AUDIT_H
 #define KL_AUDIT_H
 
+#include "common/buf.h"
 #include "common/limits.h"
 #include "common/status.h"
 #include "proto/audit_search.h"
@@ -47,8 +52,9 @@ struct kl_audit_options {
     bool to_syslog; /* Also send records to syslog, with facility authpriv and severity info. */
     const char *syslog_path; /* The syslog socket; NULL means /dev/log. */
     bool to_stdout;
-    bool refuse; /* Makes kl_audit_takes() return false while no sink accepts records. */
-    /* The stores' directory, or NULL. A file on the same file system leaves space for them. */
+    bool refuse;        /* Makes kl_audit_takes() return false while no sink accepts records. */
+    bool refuse_values; /* Does the same for kl_audit_takes_values(). `refuse` implies it. */
+    /* The stores' directory, or NULL. Without it, the logs do not manage their space (space.h). */
     const char *data_dir;
     const char *coverage_path; /* The file that coverage.h describes, or NULL. */
     uint64_t directory_id;     /* Differs for each data directory. */
@@ -92,6 +98,7 @@ struct kl_audit_record {
     /* The call is an ordinary read or key operation of an authenticated principal. It is treated as
      * repeatable while the file would otherwise use up the stores' reserve. */
     bool read_only;
+    bool discloses; /* The reply has a value, a backup or the result of a key operation. */
     bool long_term; /* The long-term log keeps a copy. No summary replaces such a record. */
     const char *reason;
     /* The next four are NULL or empty if unknown. */
@@ -124,6 +131,9 @@ void kl_audit_sum_up_every(struct kl_audit *audit, unsigned interval_ms);
 struct kl_audit_batch {
     size_t len;
     unsigned records;
+    bool discloses;
+    /* The calls of kl_audit_change_begin() that end with this batch, by their `long_term`. */
+    unsigned changes[2];
     char lines[KL_AUDIT_BATCH_MAX];
 };
 /* Adds a record to the batch, flushing the batch first if it is full. Strings are copied and cut at
@@ -136,6 +146,16 @@ bool kl_audit_add(struct kl_audit *audit, struct kl_audit_batch *batch,
 void kl_audit_flush(struct kl_audit *audit, struct kl_audit_batch *batch);
 /* Adds and flushes a single record. */
 void kl_audit_write(struct kl_audit *audit, const struct kl_audit_record *record);
+
+/* Notes that a call is about to change something. Until kl_audit_flush() finds the call counted in
+ * a batch's `changes`, a crash shows as a gap. It writes to the disk only after a pause in such
+ * calls, and then blocks like kl_audit_flush(). */
+void kl_audit_change_begin(struct kl_audit *audit, bool long_term);
+/* Appends a record to `lines` in the form of a copy (copies.h), which names this node. */
+KL_MUST_USE enum kl_status kl_audit_format_copy(const struct kl_audit_record *record,
+                                                uint64_t node_id, struct kl_buf *lines);
+/* Keeps the copies that an applied command has carried, blocking on the disk. */
+void kl_audit_keep_copies(struct kl_audit *audit, const char *principal, struct kl_bytes lines);
 
 /* These are for background work, whose threads must not wait for the audit disk. kl_audit_post()
  * hands a record to the audit thread, for both logs. Call it between kl_audit_work_begin() and
@@ -150,6 +170,8 @@ bool kl_audit_is_on(const struct kl_audit *audit);
 /* Returns false if calls must be refused, because records are being lost and the `refuse` option is
  * set. Any thread may call it; it never blocks. */
 bool kl_audit_takes(const struct kl_audit *audit);
+/* Does the same for calls that disclose a value. */
+bool kl_audit_takes_values(const struct kl_audit *audit);
 
 /* Asks the audit thread to reopen the file if it was renamed or removed. Every write checks this
  * too; the function is for closing a renamed file promptly. Any thread may call it; it does not
@@ -171,6 +193,13 @@ void kl_audit_free(struct kl_audit *audit);
 /* These are relative to the data directory. */
 #define KL_AUDIT_LONG_TERM_DIR  "long-term-audit"
 #define KL_AUDIT_LONG_TERM_FILE KL_AUDIT_LONG_TERM_DIR "/records.log"
+
+enum {
+    KL_AUDIT_COPIES_PART = 2, /* The copies get this fraction of the long-term log's size. */
+    KL_AUDIT_DISK_PART = 5,   /* The logs take at most this fraction of the stores' disk. */
+};
+/* Returns the most that all logs take with these limits. */
+uint64_t kl_audit_bytes_max(uint64_t file_max, unsigned files_max, uint64_t long_term_bytes);
 
 struct kl_audit_usage {
     unsigned percent; /* The part of the size limit that the records of long_term_ms take. */
@@ -209,6 +238,7 @@ struct kl_audit_found {
 struct kl_audit_search {
     const struct kl_audit_query *query;
     uint64_t replacements; /* How often the node has received a new data directory. */
+    bool in_copies;        /* Searches the copies (copies.h) instead of the node's own records. */
     /* Maximum bytes to read in one step. It must exceed the length of a line. */
     size_t bytes_max;
     /* Receives each match. If it returns false, the step ends, and the next step starts with the

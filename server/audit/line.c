@@ -496,3 +496,11 @@ size_t kl_line_lost(enum kl_audit_format format, uint64_t time_ms, uint64_t lost
     put(&t, format == KL_AUDIT_AZURE ? "}" : "");
     return end(&t, out);
 }
+
+size_t kl_line_first(struct kl_bytes lines, kl_audit_line out)
+{
+    const size_t most = lines.len < KL_AUDIT_LINE_MAX ? lines.len : KL_AUDIT_LINE_MAX;
+    const char *after = most == 0 ? NULL : memccpy(out, lines.ptr, '\n', most);
+
+    return after == NULL ? 0 : (size_t)(after - out);
+}

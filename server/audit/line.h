@@ -58,6 +58,9 @@ size_t kl_line_refused(enum kl_audit_format format, const struct kl_refused *ref
 size_t kl_line_lost(enum kl_audit_format format, uint64_t time_ms, uint64_t lost, uint64_t since_ms,
                     kl_audit_line out);
 
+/* Copies the first of several whole lines, and returns its length, or 0 if there is none. */
+size_t kl_line_first(struct kl_bytes lines, kl_audit_line out);
+
 /* Formats a time as it appears in audit lines. */
 void kl_line_time(uint64_t time_ms, char out[KL_AUDIT_TIME_LEN + 1]);
 

@@ -6,6 +6,7 @@
 #include "server/audit/coverage.h"
 #include "server/audit/file.h"
 #include "server/audit/line.h"
+#include "server/audit/space.h"
 #include "server/runtime/clock.h"
 #include "server/runtime/log.h"
 
@@ -23,6 +24,7 @@ enum {
     SAMPLES = 100,
     ALLOWANCES = 4096, /* Principals whose names have the same hash share an allowance. */
     REPORT_EVERY_MS = 3600000,
+    RESERVE_BYTES = 4 << 20,
 };
 
 struct kl_long_term {
@@ -31,6 +33,7 @@ struct kl_long_term {
     uint64_t keep_ms;
     bool usable; /* False if the hash chain could not be opened. */
     struct kl_audit_file file;
+    struct kl_audit_reserve reserve;
     struct kl_coverage coverage;
     uint64_t
         refilled_ms[ALLOWANCES]; /* The monotonic time at which each allowance is full again. */
@@ -130,21 +133,23 @@ static enum kl_status open_files(struct kl_long_term *l, const struct kl_audit_o
     return kl_coverage_init(&l->coverage, &l->file.trail, o);
 }
 
-enum kl_status kl_long_term_open(const struct kl_audit_options *o, struct kl_long_term **out)
+enum kl_status kl_long_term_open(const struct kl_audit_options *o, const char *name,
+                                 const char *coverage_name, struct kl_long_term **out)
 {
     char path[PATH_MAX], coverage_path[PATH_MAX];
     const struct kl_audit_options own = {.path = path,
                                          .file_max = o->long_term_bytes / PARTS,
                                          .files_max = KL_AUDIT_FILES_MAX,
                                          .format = o->format,
-                                         .coverage_path = coverage_path,
+                                         .coverage_path =
+                                             coverage_name == NULL ? NULL : coverage_path,
                                          .directory_id = o->directory_id};
     struct kl_long_term *l;
     enum kl_status st;
 
-    if (snprintf(path, PATH_MAX, "%s/" KL_AUDIT_LONG_TERM_FILE, o->data_dir) >= PATH_MAX ||
-        snprintf(coverage_path, PATH_MAX, "%s/" KL_AUDIT_LONG_TERM_DIR "/search-coverage",
-                 o->data_dir) >= PATH_MAX) {
+    if (snprintf(path, PATH_MAX, "%s/%s", o->data_dir, name) >= PATH_MAX ||
+        (coverage_name != NULL &&
+         snprintf(coverage_path, PATH_MAX, "%s/%s", o->data_dir, coverage_name) >= PATH_MAX)) {
         return KL_TOO_LARGE;
     }
     l = kl_calloc(1, sizeof *l);
@@ -159,6 +164,7 @@ enum kl_status kl_long_term_open(const struct kl_audit_options *o, struct kl_lon
     st = open_files(l, &own);
     if (st == KL_OK) {
         enforce_limit(l);
+        kl_audit_reserve_init(&l->reserve, &l->file.trail, o->data_dir, RESERVE_BYTES);
         *out = l;
     } else {
         kl_long_term_free(l);
@@ -183,6 +189,7 @@ static bool append(struct kl_long_term *l, const char *line, size_t n)
 {
     const bool written = kl_audit_file_write(&l->file, line, n, 1) == 0;
 
+    kl_audit_reserve_update(&l->reserve, &l->file.trail, n);
     if (l->file.trail.began_file) {
         l->file.trail.began_file = false;
         enforce_limit(l);

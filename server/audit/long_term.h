@@ -24,10 +24,11 @@
 /* Every function accepts NULL for a node without this log. */
 struct kl_long_term;
 
-/* Opens the log. Fails only with KL_NO_MEMORY or KL_TOO_LARGE: a node must start even if these files
+/* Opens the log. The names are relative to the data directory; without the second, the coverage is
+ * not saved. Fails only with KL_NO_MEMORY or KL_TOO_LARGE: a node must start even if these files
  * are unusable, which kl_long_term_fails() then reports. */
-KL_MUST_USE enum kl_status kl_long_term_open(const struct kl_audit_options *o,
-                                             struct kl_long_term **out);
+KL_MUST_USE enum kl_status kl_long_term_open(const struct kl_audit_options *o, const char *name,
+                                             const char *coverage_name, struct kl_long_term **out);
 void kl_long_term_free(struct kl_long_term *l);
 
 /* Appends a copy of the line that was just written to `original`, which is NULL if that failed.

@@ -220,12 +220,12 @@ bool kl_repeats_add(struct kl_repeats *r, const struct kl_audit_record *record, 
     *wake = false;
     (void)pthread_mutex_lock(&r->lock);
     caller = caller_of(r, record, host);
-    if (caller != NULL && !take_allowance(caller, now_ms)) {
+    if (caller != NULL && (r->on_reserve || !take_allowance(caller, now_ms))) {
         const bool first_use =
             strcmp(record->status, "OK") == 0 && is_first_use(r, use_id(caller, record));
 
         sum = sum_of(caller, record);
-        sum = first_use && !r->no_space ? NULL : sum;
+        sum = first_use && (record->discloses || !r->no_space) ? NULL : sum;
         r->unrecorded += first_use && sum != NULL;
         *wake = !r->pending;
         r->began_ms = r->pending ? r->began_ms : now_ms;

@@ -46,8 +46,9 @@ struct kl_repeats {
     uint64_t began_ms; /* Monotonic time at which `pending` was set. */
     uint64_t *uses;    /* A hash set of this interval's first uses, or NULL. */
     size_t uses_n;
-    /* While this is set, the disk has no space even for first uses. They are then summarized, and
-     * counted in `unrecorded`. */
+    atomic_bool on_reserve; /* The log uses its reserve of disk space, so no allowance applies. */
+    /* While this is set, the reserve is spent. First uses that disclose nothing are then summarized
+     * too, and counted in `unrecorded`. */
     atomic_bool no_space;
     _Atomic uint64_t unrecorded;
     struct kl_repeater callers[KL_REPEATS_SETS][KL_REPEATS_WAYS];

@@ -8,6 +8,7 @@
 #include "common/alloc.h"
 #include "common/formats/chain.h"
 #include "common/hash.h"
+#include "common/names.h"
 #include "server/audit/line.h"
 
 #include <errno.h>
@@ -295,6 +296,25 @@ static void write_details(const json_t *object, const char *time, kl_audit_line 
     json_decref(details);
 }
 
+/* Returns the value of AuditRecord.change. A call whose outcome is unknown counts as successful. */
+static uint64_t change_of(const struct kl_audit_found *found, const char *request_id)
+{
+    const struct kl_method *method = kl_method_find(found->method);
+    const char *status = strstr(found->record.details, KL_AUDIT_UNKNOWN_OUTCOME) != NULL
+                             ? "OK"
+                             : found->record.status;
+    uint8_t id[KL_ID_LEN];
+
+    if (method == NULL ||
+        (!kl_method_has(method, KL_METHOD_LONG_TERM) && method != KL_RPC(Identity, SignOnEnd)) ||
+        kl_hex_decode(request_id, id, sizeof id) != KL_OK) {
+        return 0;
+    }
+    return kl_get_be64(id) ^ kl_get_be64(id + 8) ^
+           kl_hash(kl_hash(KL_HASH_START, status, strlen(status)), method->path,
+                   strlen(method->path));
+}
+
 static void read_members(const json_t *json, struct kl_audit_found *found)
 {
     const json_t *azure = json_object_get(json, "properties");
@@ -322,6 +342,8 @@ static void read_members(const json_t *json, struct kl_audit_found *found)
         found->subject = text_of(azure, "id");
     }
     write_details(azure == NULL ? json : azure, r->time, r->details);
+    r->change =
+        change_of(found, azure == NULL ? text_of(json, "request_id") : text_of(azure, "requestId"));
 }
 
 /* Finds the record's vault in a role's scope, in the detail that a checked backup has, or else at
@@ -360,6 +382,10 @@ static bool show(struct kl_audit_search *s, const char *line, bool summary)
     found.record.operation = operation;
     found.record.vault = vault;
     read_members(json, &found);
+    if (s->in_copies) {
+        found.record.copied_from =
+            strtoull(text_of(json_object_get(json, "details"), KL_COPIED_FROM), NULL, 10);
+    }
     name = object_of(found.subject, kl_audit_operation(found.method, operation));
     found.record.object = (char *)(uintptr_t)name;
     found.subject = behind(found.subject, scheme);
@@ -449,7 +475,8 @@ static bool examine(struct step *step, const char *line)
         step->lost_ms = 0;
     }
     /* The total for an address has the time of its last call, which may be minutes old. */
-    if (strcmp(s->reached, step->long_before) < 0 && strstr(rest, ",\"refused\":") == NULL) {
+    if (!s->in_copies && strcmp(s->reached, step->long_before) < 0 &&
+        strstr(rest, ",\"refused\":") == NULL) {
         s->more = false;
         return false;
     }
@@ -677,7 +704,9 @@ static enum kl_status search_file(const char *path, const struct kl_trail_files 
     }
     (void)close(fd);
     if (st == KL_OK && s->place.end == 0) {
-        s->more = older != NULL;
+        /* Copies are not in time order, but none is newer than the last write to its file. */
+        s->more = older != NULL && (!s->in_copies || older->changed_ms + KL_AUDIT_DISORDER_MS >=
+                                                         s->query->filter.since_ms);
         s->place = older == NULL ? s->place : older->end;
     }
     return st;

@@ -28,6 +28,9 @@ uint64_t kl_trail_last_ms(const struct kl_trail *t);
 /* The start of the member that names the original of a line in the long-term log (long_term.h). */
 #define KL_COPY_OF "\"copy_of\":\""
 
+/* The detail of a replica's copy that names the node which served the call (copies.h). */
+#define KL_COPIED_FROM "copied_from"
+
 /* Implements one step of kl_audit_search(), and reports the gaps that the lines show. After the
  * files of `t`, it continues with those records of `long_term` that they lack. That may be NULL. */
 KL_MUST_USE enum kl_status kl_trail_search(struct kl_trail *t, struct kl_trail *long_term,

@@ -12,7 +12,6 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
-#include <sys/statvfs.h>
 #include <unistd.h>
 
 enum { NUMBER_LEN = 8 }; /* Room for the suffix of a rotated file, such as ".12". */
@@ -27,6 +26,29 @@ static void close_file(struct kl_trail *t)
         t->fd = -1;
         t->size = 0;
     }
+}
+
+uint64_t kl_trail_reserved(const struct kl_trail *t)
+{
+    struct stat s;
+
+    return fstat(t->fd, &s) == 0 && s.st_blocks * 512 > s.st_size
+               ? (uint64_t)(s.st_blocks * 512 - s.st_size)
+               : 0;
+}
+
+/* Closes a file that gets no more lines, and frees its reserve for the next one. */
+static void leave_file(struct kl_trail *t)
+{
+    const uint64_t reserved = kl_trail_reserved(t);
+    struct stat s;
+
+    if (fstat(t->fd, &s) == 0 && reserved > (uint64_t)s.st_blksize) {
+        (void)fsync(t->fd); /* The slow part comes first, so that the space is free only briefly. */
+        t->freed =
+            ftruncate(t->fd, s.st_size) == 0 ? reserved - reserved % (uint64_t)s.st_blksize : 0;
+    }
+    close_file(t);
 }
 
 /* Returns true if the path still names the open file, and stores that file's status in *own. */
@@ -74,7 +96,11 @@ static bool open_file(struct kl_trail *t)
         errno = EINVAL;
         return false;
     }
-    close_file(t);
+    leave_file(t);
+    if (t->freed != 0) {
+        (void)fallocate(fd, FALLOC_FL_KEEP_SIZE, s.st_size, (off_t)t->freed);
+        t->freed = 0;
+    }
     t->fd = fd;
     t->device = s.st_dev;
     t->inode = s.st_ino;
@@ -205,27 +231,6 @@ bool kl_trail_has_room(struct kl_trail *t, size_t n)
             (errno != ENOSPC && errno != EDQUOT && errno != EIO && errno != EROFS));
 }
 
-bool kl_trail_space_is_low(const struct kl_trail *t, bool was_low, uint64_t *free_bytes)
-{
-    struct statvfs fs;
-    bool low;
-
-    if (fstatvfs(t->fd, &fs) != 0) {
-        return was_low;
-    }
-    /* A file system without a size limit reports no blocks. */
-    *free_bytes = fs.f_blocks == 0 ? UINT64_MAX : (uint64_t)fs.f_bavail * fs.f_frsize;
-    low = *free_bytes < KL_STORE_BALLAST;
-    if (low && !was_low) {
-        kl_log(KL_LOG_WARN, "audit",
-               "repeated reads are summarized, because the disk is nearly full; free space or move "
-               "audit_file to another file system");
-    } else if (was_low && !low) {
-        kl_log(KL_LOG_INFO, "audit", "the disk has space, so every read is recorded again");
-    }
-    return low;
-}
-
 size_t kl_trail_last(const struct kl_trail *t, char *out, size_t room)
 {
     const size_t n = t->size < room ? t->size : room;
@@ -253,7 +258,7 @@ bool kl_trail_rotate(struct kl_trail *t)
         /* Rotating without the current file would delete another old file at each attempt. */
         return false;
     }
-    close_file(t);
+    leave_file(t);
     (void)pthread_mutex_lock(&t->renaming);
     t->rotations++;
     for (unsigned i = t->files_max; i >= 1; i--) {

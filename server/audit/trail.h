@@ -28,6 +28,7 @@ struct kl_trail {
     /* Remove a partial last line instead of terminating it. No reply was sent for such a line. */
     bool cut;
     bool began_file; /* Set by a write to an empty file. The owner clears it. */
+    uint64_t freed;  /* The reserve of the previous file, until the next one is open. */
     /* Other threads may use the path, files_max and the next two members. */
     pthread_mutex_t renaming; /* Is held while a rotation renames the files. */
     atomic_uint rotations;    /* The number of rotations that have started. */
@@ -46,9 +47,9 @@ bool kl_trail_look_after(struct kl_trail *t);
 KL_MUST_USE bool kl_trail_write(struct kl_trail *t, const void *lines, size_t n);
 /* Returns true if the disk has room for n more bytes, or if the file system cannot report that. */
 bool kl_trail_has_room(struct kl_trail *t, size_t n);
-/* Returns true if the disk has less free space than a store's reserve, or `was_low` if that is
- * unknown. It logs a change, and sets *free_bytes if that is known. */
-bool kl_trail_space_is_low(const struct kl_trail *t, bool was_low, uint64_t *free_bytes);
+/* Returns the bytes that are allocated beyond the end of the file (space.h). They pass to the next
+ * file at a rotation, and stay with a file that is closed. */
+uint64_t kl_trail_reserved(const struct kl_trail *t);
 /* Copies the last line to `out`, or as much of its end as fits. Returns the length, or 0 if there
  * is no line. */
 size_t kl_trail_last(const struct kl_trail *t, char *out, size_t room);

@@ -43,7 +43,11 @@ enum {
 };
 
 enum kl_config_audit_format { KL_CONFIG_AUDIT_KLUIS, KL_CONFIG_AUDIT_AZURE };
-enum kl_config_audit_loss { KL_CONFIG_AUDIT_COUNT, KL_CONFIG_AUDIT_REFUSE };
+enum kl_config_audit_loss {
+    KL_CONFIG_AUDIT_WITHHOLD,
+    KL_CONFIG_AUDIT_COUNT,
+    KL_CONFIG_AUDIT_REFUSE
+};
 enum kl_config_throttle { KL_CONFIG_THROTTLE_GENEROUS, KL_CONFIG_THROTTLE_AZURE };
 enum { KL_CONFIG_AUDIT_FILE = 1, KL_CONFIG_AUDIT_SYSLOG = 2, KL_CONFIG_AUDIT_STDOUT = 4 };
 
@@ -107,7 +111,7 @@ struct kl_config {
     unsigned audit_long_term_days;    /* How far back that log must reach. */
     unsigned audit_format;            /* enum kl_config_audit_format; default kluis */
     unsigned audit_to;      /* Mask of KL_CONFIG_AUDIT_FILE, _SYSLOG and _STDOUT; default file. */
-    unsigned audit_on_loss; /* enum kl_config_audit_loss; default count */
+    unsigned audit_on_loss; /* enum kl_config_audit_loss; default withhold */
     unsigned throttle;      /* enum kl_config_throttle; default generous */
     unsigned workers;       /* 1..64; default 4 */
     size_t cache_bytes;     /* LevelDB block cache per group; default 32 MiB */

@@ -422,7 +422,7 @@ static enum kl_status set_permissions(const struct kl_config_parser *p,
 static const char *const *words_of(enum kl_config_kind kind)
 {
     static const char *const formats[] = {"kluis", "azure", NULL};
-    static const char *const losses[] = {"count", "refuse", NULL};
+    static const char *const losses[] = {"withhold", "count", "refuse", NULL};
     static const char *const sinks[] = {"file", "syslog", "stdout", NULL};
     static const char *const profiles[] = {"generous", "azure", NULL};
     static const char *const log_sinks[] = {"stderr", "file", "journald", NULL};

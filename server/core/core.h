@@ -36,6 +36,9 @@ struct kl_results {
     void (*observe)(void *ctx, const Kluis__Log__Command *command, size_t len,
                     const Kluis__Store__ObjectRecord *object);
     void *observe_ctx;
+    /* If set, it receives the audit lines of each command that takes effect (AuditCopy). */
+    void (*audit)(void *ctx, const char *principal, struct kl_bytes lines);
+    void *audit_ctx;
 };
 void kl_results_init(struct kl_results *r);
 void kl_results_done(struct kl_results *r);

@@ -111,6 +111,7 @@ static const struct newer {
     {&kluis__log__vault_stage__descriptor, 105 /* needs_roles */, KL_LEVEL_12},
     {&kluis__store__keyring_record__descriptor, 120 /* earlier_seal_ids */, KL_LEVEL_12},
     {&kluis__log__command__descriptor, 100 /* guard */, KL_LEVEL_12},
+    {&kluis__log__command__descriptor, 640 /* audit */, KL_LEVEL_20},
     {&kluis__store__vault_record__descriptor, 230 /* firewall */, KL_LEVEL_13},
     {&kluis__log__vault_update__descriptor, 230 /* firewall */, KL_LEVEL_13},
     {&kluis__log__vault_update__descriptor, 231 /* replace_ip_rules */, KL_LEVEL_13},

@@ -50,6 +50,7 @@ enum kl_status kl_plan_propose(struct kl_call *call, Kluis__Log__Command *comman
     if (!own && kl_method_writes(call->route->method)) {
         command->request_id = kl_pb_data(kl_bytes_of(call->request_id, KL_ID_LEN));
         command->expires_ms = call->expires_ms;
+        next.copy = KL_COPY_CHANGE;
     }
     st = kl_pb_pack(&command->base, &next.command);
     if (st == KL_OK && next.command.len > KL_COMMAND_LEVEL_10_MAX) {

@@ -102,6 +102,10 @@ struct kl_plan {
     /* The packed Command for KL_STEP_PROPOSE, or the packed request for KL_STEP_REMOTE. The
      * dispatcher takes ownership. */
     struct kl_buf command;
+    /* Marks the step that makes the call's change, or that records its approval of a purge. The
+     * command then carries a copy of a long-term audit record (server/audit/copies.h). Of the
+     * remote methods, only Internal/MoveControl takes one. */
+    enum kl_plan_copy { KL_COPY_NONE, KL_COPY_CHANGE, KL_COPY_APPROVAL } copy;
     bool upkeep; /* For KL_STEP_PROPOSE: marks a maintenance command; see struct kl_proposal. */
     /* For KL_STEP_PROPOSE: the cluster time at which the command becomes outdated, or 0. If it has
      * not entered the log by then, the route's handler runs again with a new call->time_ms. */

@@ -1,6 +1,8 @@
 /* Opens the audit log that the configuration specifies, for a node or for an offline command. */
 #include "server/node/node_parts.h"
 
+#include "server/audit/space.h"
+
 #include <errno.h>
 #include <libgen.h>
 #include <stdio.h>
@@ -63,6 +65,7 @@ enum kl_status kl_node_audit_open(const struct kl_config *c, struct kl_audit **o
         .to_syslog = (c->audit_to & KL_CONFIG_AUDIT_SYSLOG) != 0,
         .to_stdout = (c->audit_to & KL_CONFIG_AUDIT_STDOUT) != 0,
         .refuse = c->audit_on_loss == KL_CONFIG_AUDIT_REFUSE,
+        .refuse_values = c->audit_on_loss == KL_CONFIG_AUDIT_WITHHOLD,
         .data_dir = c->data_dir,
     };
 
@@ -74,6 +77,7 @@ enum kl_status kl_node_audit_open(const struct kl_config *c, struct kl_audit **o
         o.directory_id = kl_get_be64(data.uuid);
         o.file_was_missing = data.opened[0] && access(path, F_OK) != 0;
     }
+    kl_audit_fit_limits(&o);
     return kl_audit_open(&o, out, err, err_len);
 }
 

@@ -123,6 +123,13 @@ static uint8_t node_distance(void *ctx, uint16_t group, uint64_t node_id)
                                              node->infos[i].witness)];
 }
 
+static void keep_audit_copies(void *ctx, const char *principal, struct kl_bytes lines)
+{
+    const struct kl_node *node = ctx;
+
+    kl_audit_keep_copies(node->audit, principal, lines);
+}
+
 /* ---- opening and closing ---- */
 
 /* Starts a replica, which receives no messages until publish_group(). If `voters` is not NULL, an
@@ -143,6 +150,7 @@ static enum kl_status start_group(struct kl_node *node, uint16_t group,
         .failback_after_ms = c->failback_after_ms,
         .shred_within_ms = c->shred_within_ms,
         .distance = node_distance,
+        .audit = keep_audit_copies,
         .fitness = node->fitness,
         .rounds = node->rounds,
         .last_chunk_us = &node->last_chunk_us,

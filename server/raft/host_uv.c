@@ -386,6 +386,8 @@ static enum kl_status group_start(struct kl_host_uv *h)
         .shred_within_ms = h->options.shred_within_ms,
         .distance = h->options.distance,
         .distance_ctx = h->options.ctx,
+        .audit = h->options.audit,
+        .audit_ctx = h->options.ctx,
         .fitness = h->options.fitness,
         .rounds = h->options.rounds,
         .last_chunk_us = h->options.last_chunk_us,

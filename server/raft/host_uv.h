@@ -22,7 +22,8 @@ struct kl_host_uv_options {
     struct kl_fitness *fitness;                                       /* as in kl_group_options */
     struct kl_rounds *rounds;                                         /* as in kl_group_options */
     _Atomic uint64_t *last_chunk_us;                                  /* as in kl_group_options */
-    size_t cache_bytes;                                               /* LevelDB block cache */
+    void (*audit)(void *ctx, const char *principal, struct kl_bytes lines); /* likewise */
+    size_t cache_bytes;                /* LevelDB block cache */
     const struct kl_member *bootstrap; /* voters of a new cluster; NULL = join or restart */
     size_t bootstrap_n;
     const struct kl_clock *clock; /* as in kl_group_host; NULL: the machine's */

@@ -3,6 +3,7 @@
 
 #include "common/alloc.h"
 #include "common/names.h"
+#include "server/core/level.h"
 #include "server/core/records/store_keys.h"
 
 #include <stdio.h>
@@ -15,6 +16,8 @@ struct vault_name {
 
 struct purge {
     const Kluis__Store__PurgeRecord *item;
+    size_t position; /* The item's index in the command. */
+    uint64_t due_ms;
     char subject[KL_VAULT_NAME_MAX + KL_OBJECT_NAME_MAX + 2];
 };
 
@@ -147,6 +150,8 @@ static enum kl_status name_items(struct kl_purge_audit *p, const struct kl_view 
             struct purge *purge = &p->purges[p->n++];
 
             purge->item = item;
+            purge->position = i;
+            purge->due_ms = op->due_ms[i];
             (void)snprintf(purge->subject, sizeof purge->subject,
                            item->kind == KL_KIND_VAULT ? "%s" : "%s/%s", vault, item->name);
         }
@@ -154,33 +159,31 @@ static enum kl_status name_items(struct kl_purge_audit *p, const struct kl_view 
     return st;
 }
 
-enum kl_status kl_purge_audit_begin(struct kl_purge_audit *p, struct kl_bytes command)
-{
-    Kluis__Log__Command *unpacked = NULL;
-    struct kl_read read;
-    enum kl_status st;
-
-    if (p == NULL) {
-        return KL_OK;
-    }
-    st = kl_arena_unpack(&p->arena, &kluis__log__command__descriptor, command, &unpacked);
-    st = st == KL_OK ? kl_group_read_local(p->group, &read) : st;
-    if (st == KL_OK) {
-        st = name_items(p, &read.view, unpacked->purge_due);
-        kl_group_read_local_end(p->group, &read);
-    }
-    if (st == KL_OK) {
-        kl_audit_work_begin(p->audit);
-    } else {
-        kl_arena_reset(&p->arena);
-    }
-    return st;
-}
-
 /* ---- records ---- */
 
-static void post(const struct kl_purge_audit *p, const struct purge *purge, enum kl_status status,
-                 uint64_t index)
+/* A record with the memory that it points to. */
+struct record {
+    struct kl_audit_record fields;
+    struct kl_audit_details details;
+    char vault_id[KL_ID_HEX_LEN + 1];
+};
+
+/* Derives the request id by which a search recognizes the copies of a purge's record. */
+static void name_request(const struct purge *purge, char out[KL_ID_HEX_LEN + 1])
+{
+    const Kluis__Store__PurgeRecord *item = purge->item;
+    const uint8_t *purged = item->version_id.len == KL_ID_LEN  ? item->version_id.data
+                            : item->object_id.len == KL_ID_LEN ? item->object_id.data
+                                                               : item->vault_id.data;
+    uint8_t id[KL_ID_LEN];
+
+    memcpy(id, purged, sizeof id);
+    kl_put_be64(id, kl_get_be64(id) ^ purge->due_ms);
+    kl_hex_encode(id, sizeof id, out);
+}
+
+static void describe(const struct kl_purge_audit *p, const struct purge *purge,
+                     enum kl_status status, struct record *out)
 {
     static const struct kl_method *const methods[][KL_KIND_CERTIFICATE + 1] = {
         {KL_RPC(Vaults, Purge), KL_OBJECT_RPCS(Purge)},
@@ -188,28 +191,86 @@ static void post(const struct kl_purge_audit *p, const struct purge *purge, enum
     };
     const Kluis__Store__PurgeRecord *item = purge->item;
     const bool is_version = item->version_id.len == KL_ID_LEN;
-    char vault_id[KL_ID_HEX_LEN + 1], version[KL_ID_HEX_LEN + 1];
-    struct kl_audit_details details = {.len = 0};
+    char version[KL_ID_HEX_LEN + 1];
 
-    kl_hex_encode(item->vault_id.data, KL_ID_LEN, vault_id);
-    (void)kl_audit_detail(&details, "scheduled", "true", 0);
+    kl_hex_encode(item->vault_id.data, KL_ID_LEN, out->vault_id);
+    out->details.len = 0;
+    (void)kl_audit_detail(&out->details, "scheduled", "true", 0);
     if (status != KL_OK) {
-        (void)kl_audit_detail(&details, "outcome", "unknown", 0);
+        (void)kl_audit_detail(&out->details, "outcome", "unknown", 0);
     }
     if (is_version) {
         kl_hex_encode(item->version_id.data, KL_ID_LEN, version);
-        (void)kl_audit_detail(&details, "version", version, 0);
+        (void)kl_audit_detail(&out->details, "version", version, 0);
     }
-    kl_audit_post(p->audit,
-                  &(struct kl_audit_record){.time_ms = kl_clock_wall_ms(&kl_real_clock),
-                                            .remote = "self",
-                                            .method = methods[is_version][item->kind]->path,
-                                            .subject = purge->subject,
-                                            .status = kl_status_name(status),
-                                            .vault_id = vault_id,
-                                            .details = &details,
-                                            .group = kl_group_id(p->group),
-                                            .index = index});
+    out->fields = (struct kl_audit_record){.time_ms = kl_clock_wall_ms(&kl_real_clock),
+                                           .remote = "self",
+                                           .method = methods[is_version][item->kind]->path,
+                                           .subject = purge->subject,
+                                           .status = kl_status_name(status),
+                                           .vault_id = out->vault_id,
+                                           .details = &out->details,
+                                           .group = kl_group_id(p->group)};
+    name_request(purge, out->fields.request_id);
+}
+
+/* Appends an AuditCopy to the command, with an empty line for each item that gets no record. */
+static enum kl_status attach_copies(const struct kl_purge_audit *p, uint64_t node_id,
+                                    struct kl_buf *packed)
+{
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__AuditCopy copy = KLUIS__LOG__AUDIT_COPY__INIT;
+    struct kl_buf lines = KL_BUF(KL_PURGE_BATCH_MAX * KL_AUDIT_LINE_MAX);
+    enum kl_status st = KL_OK;
+    struct record record;
+
+    for (size_t position = 0, i = 0; st == KL_OK && i < p->n; position++) {
+        if (position == p->purges[i].position) {
+            describe(p, &p->purges[i++], KL_OK, &record);
+            st = kl_audit_format_copy(&record.fields, node_id, &lines);
+        } else {
+            st = kl_buf_put(&lines, "\n", 1);
+        }
+    }
+    if (st == KL_OK) {
+        copy.lines = (ProtobufCBinaryData){lines.len, lines.ptr};
+        command.audit = &copy;
+        st = kl_pb_pack(&command.base, packed);
+    }
+    kl_buf_wipe(&lines);
+    return st;
+}
+
+enum kl_status kl_purge_audit_begin(struct kl_purge_audit *p, uint64_t node_id,
+                                    struct kl_buf *command)
+{
+    Kluis__Log__Command *unpacked = NULL;
+    uint32_t level = KL_LEVEL_1;
+    struct kl_read read;
+    enum kl_status st;
+
+    if (p == NULL) {
+        return KL_OK;
+    }
+    st = kl_arena_unpack(&p->arena, &kluis__log__command__descriptor, kl_buf_bytes(command),
+                         &unpacked);
+    st = st == KL_OK ? kl_group_read_local(p->group, &read) : st;
+    if (st == KL_OK) {
+        st = kl_core_level(&read.view, &level);
+        if (st == KL_OK) {
+            st = name_items(p, &read.view, unpacked->purge_due);
+        }
+        kl_group_read_local_end(p->group, &read);
+    }
+    if (st == KL_OK && level >= KL_LEVEL_20) {
+        st = attach_copies(p, node_id, command);
+    }
+    if (st == KL_OK) {
+        kl_audit_work_begin(p->audit);
+    } else {
+        kl_arena_reset(&p->arena);
+    }
+    return st;
 }
 
 void kl_purge_audit_end(struct kl_purge_audit *p, enum kl_status status, uint64_t index,
@@ -229,7 +290,11 @@ void kl_purge_audit_end(struct kl_purge_audit *p, enum kl_status status, uint64_
     }
     for (size_t i = 0; (count != 0 || status == KL_UNAVAILABLE) && i < p->n; i++) {
         if (!partial || !exists(p, &read.view, p->purges[i].item)) {
-            post(p, &p->purges[i], status, index);
+            struct record record;
+
+            describe(p, &p->purges[i], status, &record);
+            record.fields.index = index;
+            kl_audit_post(p->audit, &record.fields);
         }
     }
     if (partial) {

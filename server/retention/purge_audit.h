@@ -17,8 +17,10 @@ struct kl_purge_audit;
 struct kl_purge_audit *kl_purge_audit_new(struct kl_audit *audit, struct kl_group *group);
 void kl_purge_audit_free(struct kl_purge_audit *p);
 
-/* Prepares the records for a packed PurgeDue command. After a failure, do not propose it. */
-KL_MUST_USE enum kl_status kl_purge_audit_begin(struct kl_purge_audit *p, struct kl_bytes command);
+/* Prepares the records for a packed PurgeDue command that this node proposes, and appends their
+ * copies for the replicas (server/audit/copies.h). After a failure, do not propose it. */
+KL_MUST_USE enum kl_status kl_purge_audit_begin(struct kl_purge_audit *p, uint64_t node_id,
+                                                struct kl_buf *command);
 /* Writes them, given the proposal's status, its log index and the number of purged items. */
 void kl_purge_audit_end(struct kl_purge_audit *p, enum kl_status status, uint64_t index,
                         uint32_t count);

@@ -228,7 +228,7 @@ void kl_scheduler_tick(struct kl_scheduler *s)
         look_in(s, next_ms - wall_ms);
     }
     s->purging = st == KL_OK && is_purge(kl_buf_bytes(&command));
-    st = s->purging ? kl_purge_audit_begin(s->audit, kl_buf_bytes(&command)) : st;
+    st = s->purging ? kl_purge_audit_begin(s->audit, status.leader_id, &command) : st;
     if (st != KL_OK) {
         kl_buf_wipe(&command);
         return;

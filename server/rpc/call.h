@@ -72,7 +72,9 @@ struct kl_resolved {
     /* The principal that logs in with a browser, or that the call deletes. */
     char principal_id[KL_UUID_LEN + 1];
     char principal[KL_OBJECT_NAME_MAX + 1];
-    const char *authorized_by; /* why a deployment's write was allowed; static, or NULL */
+    char request_id[KL_ID_HEX_LEN + 1]; /* Set for a copy of the record, if the call has no id. */
+    bool changes;                       /* kl_audit_change_begin() was called. */
+    const char *authorized_by;          /* why a deployment's write was allowed; static, or NULL */
 };
 
 /* The state of a call that is forwarded to the leader; see forward.c. */
@@ -448,9 +450,13 @@ void kl_record_vault(struct kl_work *w, const Kluis__Store__VaultRecord *vault);
 void kl_record_resolve(struct kl_work *w, const struct kl_view *view, enum kl_status planned);
 /* Unpacks the request of an authenticated caller who was denied before that, if it is small. */
 void kl_record_denied(struct kl_work *w);
-/* Adds the record of a call that has ended to the runner's batch. */
-void kl_record_call(struct kl_call_runner *r, struct kl_work *w, enum kl_status status,
-                    uint64_t wall_ms);
+/* Prepares for a crash during the planned step: the search then finds a gap and, for a long-term
+ * record, the copy that this function appends to the command. After a failure, do not start it. */
+KL_MUST_USE enum kl_status kl_record_step(struct kl_work *w, struct kl_plan *plan);
+/* Adds the record of a call that has ended to the runner's batch. Returns the status for the
+ * reply, which is KL_UNAVAILABLE if a value would leave without a record. */
+KL_MUST_USE enum kl_status kl_record_call(struct kl_call_runner *r, struct kl_work *w,
+                                          enum kl_status status, uint64_t wall_ms);
 
 /* ---- authorize.c ---- */
 

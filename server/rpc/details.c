@@ -9,6 +9,7 @@
 #define COUNT(array) (sizeof(array) / sizeof(array)[0])
 
 enum { SPARE = 48 }; /* Bytes of a line's details that are reserved for "part" and "truncated". */
+enum { COPY_SPARE = 40 }; /* A copy needs these too, for "copied_from". */
 
 /* Numeric fields that are omitted because they do not describe the operation. */
 static const char *const left_out[] = {"page_size", "created_ms", "updated_ms"};
@@ -186,13 +187,18 @@ static void write_line(struct kl_record_writer *out, bool last)
         (void)kl_audit_detail(&out->details, "truncated", "true", 0);
     }
     out->record.details = &out->details;
-    out->summarized = kl_audit_add(out->audit, out->batch, &out->record);
+    if (out->copy == NULL) {
+        out->summarized = kl_audit_add(out->audit, out->batch, &out->record);
+    } else if (out->copied == KL_OK) {
+        out->copied = kl_audit_format_copy(&out->record, out->node_id, out->copy);
+    }
     out->details.len = 0;
 }
 
 void kl_details_next_line(struct kl_record_writer *out)
 {
-    if (out->may_continue) {
+    if (out->may_continue &&
+        (out->copy == NULL || out->copy->len + 2 * KL_AUDIT_LINE_MAX <= out->copy->max)) {
         write_line(out, false);
     } else {
         out->truncated = true;
@@ -202,8 +208,9 @@ void kl_details_next_line(struct kl_record_writer *out)
 void kl_details_add(struct kl_record_writer *out, const char *key, const char *value)
 {
     /* Any one value fits into an empty line, so this ends after the second attempt. */
-    while (value[0] != '\0' && !out->truncated &&
-           !kl_audit_detail(&out->details, key, value, SPARE)) {
+    while (
+        value[0] != '\0' && !out->truncated &&
+        !kl_audit_detail(&out->details, key, value, SPARE + (out->copy == NULL ? 0 : COPY_SPARE))) {
         kl_details_next_line(out);
     }
 }

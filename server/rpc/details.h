@@ -25,12 +25,16 @@ struct kl_audited_field {
 /* Parses the next entry and advances *list. Returns false at the end of the list. */
 bool kl_audited_field_next(const char **list, struct kl_audited_field *out);
 
-/* Writes the lines of one call. The caller sets the first four members and zeroes the rest,
+/* Writes the lines of one call. The caller sets the members up to may_continue and zeroes the rest,
  * except for the text of the details. */
 struct kl_record_writer {
     struct kl_audit *audit;
     struct kl_audit_batch *batch;
     struct kl_audit_record record; /* The fields that all lines of the call share. */
+    /* If not NULL, the lines go here as copies from this node, instead of into the batch. */
+    struct kl_buf *copy;
+    uint64_t node_id;
+    enum kl_status copied; /* The result of appending to `copy`. */
     bool may_continue;
     bool truncated;
     bool summarized;    /* The audit log has only counted the call. */

@@ -8,6 +8,8 @@
 #include "server/rpc/call.h"
 
 #include "common/names.h"
+#include "server/core/level.h"
+#include "server/handlers/parts.h"
 #include "server/identity/metadata.h"
 #include "server/rpc/details.h"
 #include "server/rpc/permission_check.h"
@@ -16,6 +18,8 @@
 
 /* Maximum size of a denied call that is unpacked just for its audit record. */
 enum { DENIED_BYTES_MAX = 64 << 10 };
+/* The copy of a longer record is marked as truncated. */
+enum { COPY_BYTES_MAX = 64 << 10 };
 
 static bool is_recorded(const struct kl_work *w)
 {
@@ -297,32 +301,134 @@ static bool is_long_term(const struct kl_work *w, enum kl_status status)
              status != KL_NOT_LEADER && status != KL_NO_SPACE));
 }
 
-void kl_record_call(struct kl_call_runner *r, struct kl_work *w, enum kl_status status,
-                    uint64_t wall_ms)
+/* Returns true if the reply to a successful call has a value, a backup or the result of a key
+ * operation. The other reads stay possible without a record, because purging and revoking need
+ * them. */
+static bool discloses(const struct kl_route *route)
 {
-    struct kl_record_writer out;
-    struct kl_audit_record *record = &out.record;
+    switch (route->permission) {
+    case KL_PERMISSION_SECRET_GET:
+        return route->method != KL_RPC(Secrets, GetDeleted);
+    case KL_PERMISSION_SECRET_BACKUP:
+    case KL_PERMISSION_KEY_BACKUP:
+    case KL_PERMISSION_CERTIFICATE_BACKUP:
+    case KL_PERMISSION_CLUSTER_BACKUP:
+        return !kl_method_writes(route->method) && route->method != KL_RPC(Backups, Prune) &&
+               route->method != KL_RPC(Cluster, BackupPrune);
+    case KL_PERMISSION_KEY_ENCRYPT:
+    case KL_PERMISSION_KEY_DECRYPT:
+    case KL_PERMISSION_KEY_SIGN:
+    case KL_PERMISSION_KEY_VERIFY:
+    case KL_PERMISSION_KEY_WRAP:
+    case KL_PERMISSION_KEY_UNWRAP:
+        return true;
+    default:
+        return false;
+    }
+}
 
-    /* A caller that has declined an emergency read got nothing, and repeats its call. */
-    if (!is_recorded(w) || kl_forward_is_recorded_elsewhere(w, status) ||
-        kl_emergency_was_offered(w, status)) {
-        return;
-    }
-    if (status == KL_PERMISSION_CHECK_PASSED && kl_is_permission_check(&w->call)) {
-        return; /* The restore itself follows and is recorded. */
-    }
-    memset(&out, 0, offsetof(struct kl_record_writer, details.json));
-    out.audit = w->d->o.audit;
-    out.batch = &r->audit;
+/* Empties the writer, and sets the members that a record shares with its copy. */
+static void begin_record(const struct kl_work *w, enum kl_status status, uint64_t wall_ms,
+                         struct kl_record_writer *out)
+{
+    struct kl_audit_record *record = &out->record;
+
+    memset(out, 0, offsetof(struct kl_record_writer, details.json));
     record->time_ms = wall_ms;
     record->remote = w->origin.remote;
     record->method = w->call.route->method->path;
     record->status = kl_status_name(status == KL_OK ? w->call.effect_status : status);
-    record->duration_us = w->entered_us - w->arrived_us;
-    record->caller_gone = kl_caller_gone(w);
     if (w->head.request_id.len == KL_ID_LEN) {
         kl_hex_encode(w->head.request_id.ptr, KL_ID_LEN, record->request_id);
+    } else {
+        memcpy(record->request_id, w->resolved.request_id, sizeof record->request_id);
     }
+}
+
+/* ---- before a change ---- */
+
+/* Appends the record that the call has if its step succeeds to the packed command or request. */
+static enum kl_status attach_copy(struct kl_work *w, struct kl_plan *plan)
+{
+    const enum kl_status status = plan->copy == KL_COPY_APPROVAL ? KL_NOT_ALLOWED : KL_OK;
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__AuditCopy copy = KLUIS__LOG__AUDIT_COPY__INIT;
+    const size_t room = (plan->command.max - plan->command.len) / 2;
+    struct kl_buf lines = KL_BUF(room < COPY_BYTES_MAX ? room : COPY_BYTES_MAX);
+    struct kl_record_writer out;
+    enum kl_status st;
+
+    begin_record(w, status, kl_clock_wall_ms(w->d->o.clock), &out);
+    (void)identify(w, KL_OK, &out.record);
+    out.record.long_term = out.may_continue = true;
+    out.copy = &lines;
+    out.node_id = w->d->o.node->node_id;
+    describe(w, &out);
+    kl_details_end(&out);
+    copy.principal = kl_pb_text(out.record.principal == NULL ? "" : out.record.principal);
+    copy.lines = kl_pb_data(kl_buf_bytes(&lines));
+    command.audit = &copy;
+    st = out.copied == KL_OK ? kl_pb_pack(&command.base, &plan->command) : out.copied;
+    kl_buf_wipe(&lines);
+    return st;
+}
+
+/* Gives a call without a request id one, by which a search recognizes the copies of its record. */
+static enum kl_status ensure_request_id(struct kl_work *w)
+{
+    uint8_t id[KL_ID_LEN];
+    enum kl_status st;
+
+    if (w->head.request_id.len == KL_ID_LEN || w->resolved.request_id[0] != '\0') {
+        return KL_OK;
+    }
+    st = w->d->o.entropy->fill(w->d->o.entropy->ctx, id, sizeof id);
+    if (st == KL_OK) {
+        kl_hex_encode(id, sizeof id, w->resolved.request_id);
+    }
+    return st;
+}
+
+enum kl_status kl_record_step(struct kl_work *w, struct kl_plan *plan)
+{
+    const bool long_term = kl_method_has(w->call.route->method, KL_METHOD_LONG_TERM);
+    const bool creates_user = plan->step == KL_STEP_PROPOSE && has_created_user(&w->call);
+    uint32_t level = KL_LEVEL_1;
+    enum kl_status st;
+
+    if (!is_recorded(w)) {
+        return KL_OK;
+    }
+    if (!w->resolved.changes &&
+        (plan->step == KL_STEP_PROPOSE || w->call.route->method->effect != KL_EFFECT_READS)) {
+        w->resolved.changes = true;
+        kl_audit_change_begin(w->d->o.audit, long_term);
+    }
+    if (!creates_user && (!long_term || plan->copy == KL_COPY_NONE)) {
+        return KL_OK;
+    }
+    st = kl_call_level(&w->call, &level);
+    if (st != KL_OK || level < KL_LEVEL_20) {
+        return st == KL_NOT_FOUND ? KL_OK : st;
+    }
+    st = ensure_request_id(w);
+    return st == KL_OK ? attach_copy(w, plan) : st;
+}
+
+/* ---- at the end of a call ---- */
+
+static void write_record(struct kl_call_runner *r, struct kl_work *w, enum kl_status status,
+                         uint64_t wall_ms)
+{
+    struct kl_record_writer out;
+    struct kl_audit_record *record = &out.record;
+
+    begin_record(w, status, wall_ms, &out);
+    out.audit = w->d->o.audit;
+    out.batch = &r->audit;
+    record->duration_us = w->entered_us - w->arrived_us;
+    record->caller_gone = kl_caller_gone(w);
+    record->discloses = status == KL_OK && discloses(w->call.route);
     if (!w->stopped && w->call.group != NULL) {
         record->group = kl_group_id(w->call.group);
     }
@@ -357,4 +463,37 @@ void kl_record_call(struct kl_call_runner *r, struct kl_work *w, enum kl_status 
     if (out.summarized && record->repeatable && kl_status_info(status)->http_code < 500) {
         kl_dispatch_note_limited(w->d, &w->caller, KL_SHARED_AUDIT);
     }
+}
+
+/* Turns the success of a call that discloses something into a refusal, if it could get no record. */
+static enum kl_status withhold(struct kl_work *w, enum kl_status status)
+{
+    if (status != KL_OK || kl_audit_takes_values(w->d->o.audit) || !discloses(w->call.route)) {
+        return status;
+    }
+    return kl_call_field(&w->call, KL_UNAVAILABLE, "audit",
+                         "this node cannot write audit records, so it returns no values; use "
+                         "another node, or ask an operator to free space for audit_file");
+}
+
+enum kl_status kl_record_call(struct kl_call_runner *r, struct kl_work *w, enum kl_status status,
+                              uint64_t wall_ms)
+{
+    bool long_term;
+
+    if (!is_recorded(w)) {
+        return status;
+    }
+    long_term = kl_method_has(w->call.route->method, KL_METHOD_LONG_TERM);
+    /* A caller that has declined an emergency read got nothing, and repeats its call. A check of
+     * permissions is followed by the restore itself. */
+    if (!kl_forward_is_recorded_elsewhere(w, status) && !kl_emergency_was_offered(w, status) &&
+        !(status == KL_PERMISSION_CHECK_PASSED && kl_is_permission_check(&w->call))) {
+        status = withhold(w, status);
+        write_record(r, w, status, wall_ms);
+        /* A long-term record is written at once, and may have failed. */
+        status = long_term ? withhold(w, status) : status;
+    }
+    r->audit.changes[long_term] += w->resolved.changes;
+    return status;
 }

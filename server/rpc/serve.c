@@ -222,7 +222,7 @@ static void finish(struct kl_call_runner *r, struct kl_work *w, enum kl_status s
                           "this vault is among the largest, and the remaining space is kept for "
                           "smaller vaults; purge data from it, or ask an operator for more space"));
     }
-    kl_record_call(r, w, status, wall_ms);
+    status = kl_record_call(r, w, status, wall_ms);
     /* A large vault has a warning of its own, which does not hold up a rolling restart. */
     if (w->attempt.proposal.over_share && w->call.reason != KL_REASON_VAULT_TOO_LARGE) {
         kl_dispatch_note_limited(d, &w->caller,
@@ -414,11 +414,17 @@ static enum kl_status propose(struct kl_work *w, struct kl_plan *plan)
 /* Starts the planned step. On KL_OK the call is waiting and must not be touched any more. */
 static enum kl_status begin_step(struct kl_work *w, struct kl_plan *plan)
 {
+    enum kl_status st;
+
     if (w->answered || kl_now_us(w->d) >= w->deadline_us) {
         return KL_TIMEOUT;
     }
     if (w->emergency) {
         return KL_UNAVAILABLE; /* Old permissions must never lead to a change. */
+    }
+    st = kl_record_step(w, plan);
+    if (st != KL_OK) {
+        return st;
     }
     w->then = plan->then;
     w->attempt.may_become_outdated = plan->outdated_ms != 0;

@@ -17,6 +17,7 @@ enum {
     NODE_TIMEOUT_MS = 5000,
     RETRIES_MAX = 3,
     RETRY_US = 200000,
+    SHOWN_MAX = 100000,          /* A search remembers at least this many of the last changes. */
     GAPS_MAX = 2 * KL_GAP_KINDS, /* A later release may have more kinds. */
 };
 
@@ -35,7 +36,8 @@ struct search {
     struct source *sources;
     struct kl_audit_cursor *cursors;
     size_t n;
-    json_t *rows; /* The records that are not printed yet. */
+    json_t *rows;     /* The records that are not printed yet. */
+    json_t *shown[2]; /* The newer and the older numbers of struct kl_audit_shown, as keys. */
     uint64_t found, summaries;
     uint64_t last_ms; /* The time of the record that reached --maxresults, or 0. */
 };
@@ -374,14 +376,39 @@ static int add_row(struct search *s, const struct source *source, const Kluis__V
     return code;
 }
 
+static bool was_shown(void *search, uint64_t number)
+{
+    const struct search *s = search;
+    const char *key = (const char *)&number;
+
+    return json_object_getn(s->shown[0], key, sizeof number) != NULL ||
+           json_object_getn(s->shown[1], key, sizeof number) != NULL;
+}
+
+static void note_shown(void *search, uint64_t number)
+{
+    struct search *s = search;
+
+    if (s->shown[0] == NULL || json_object_size(s->shown[0]) == SHOWN_MAX) {
+        json_decref(s->shown[1]);
+        s->shown[1] = s->shown[0];
+        s->shown[0] = kl_cli_must(json_object());
+    }
+    /* Without memory, a change may be shown twice. */
+    (void)json_object_setn_new_nocheck(s->shown[0], (const char *)&number, sizeof number,
+                                       json_null());
+}
+
 static int merge(struct search *s)
 {
+    const struct kl_audit_shown shown = {was_shown, note_shown, s};
     const struct kl_cli_args *a = &s->cli->args;
     const uint64_t max = a->given[KL_OPT_MAXRESULTS] ? a->number[KL_OPT_MAXRESULTS] : UINT64_MAX;
     struct kl_cli_nodes nodes = {.n = 0};
     int code = KL_CLI_OK;
 
     s->request.list_nodes = false;
+    s->request.with_copies = true;
     s->request.large_page = max > KL_PAGE_MAX;
     s->rows = kl_cli_must(json_array());
     for (size_t i = 0; i < s->n; i++) {
@@ -403,12 +430,14 @@ static int merge(struct search *s)
         }
         if (c->taken == c->page->n_records) {
             fetch_page(s, i);
-        } else {
-            code = add_row(s, &s->sources[i], c->page->records[c->taken++]);
+        } else if (kl_audit_is_new(&shown, c->page->records[c->taken++])) {
+            code = add_row(s, &s->sources[i], c->page->records[c->taken - 1]);
         }
     }
     code = code == KL_CLI_OK ? print_rows(s, true) : code;
     json_decref(s->rows);
+    json_decref(s->shown[0]);
+    json_decref(s->shown[1]);
     for (size_t i = 0; i < s->n; i++) {
         release(s->cursors[i].page);
     }

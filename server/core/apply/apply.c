@@ -84,6 +84,37 @@ static const struct row rows[] = {
 
 enum { ROWS = sizeof rows / sizeof rows[0] };
 
+/* Returns an upper bound for the bytes that the audit record adds to a packed command. */
+static size_t audit_size(const Kluis__Log__Command *cmd)
+{
+    enum { TAG_AND_LENGTH = 8 };
+
+    return cmd->audit == NULL
+               ? 0
+               : kluis__log__audit_copy__get_packed_size(cmd->audit) + TAG_AND_LENGTH;
+}
+
+/* Passes on the audit lines of a successful command, except those of items that were not purged. */
+static void pass_audit(const Kluis__Log__Command *cmd, const struct kl_outcome *out,
+                       const struct kl_results *results)
+{
+    struct kl_bytes rest = kl_pb_bytes(cmd->audit->lines);
+
+    if (cmd->op_case != KLUIS__LOG__COMMAND__OP_PURGE_DUE) {
+        results->audit(results->audit_ctx, cmd->audit->principal, rest);
+        return;
+    }
+    for (uint64_t purged = out->purged; purged != 0 && rest.len != 0; purged >>= 1) {
+        const uint8_t *end = memchr(rest.ptr, '\n', rest.len);
+        const size_t n = end == NULL ? rest.len : (size_t)(end + 1 - rest.ptr);
+
+        if ((purged & 1) != 0) {
+            results->audit(results->audit_ctx, cmd->audit->principal, kl_bytes_of(rest.ptr, n));
+        }
+        rest = kl_bytes_of(rest.ptr + n, rest.len - n);
+    }
+}
+
 /* Runs the checks that all commands share, then the command's own function. `needs` is the feature
  * level that the command requires, or the log's level if that is higher. */
 static enum kl_status dispatch(struct kl_txn *txn, const Kluis__Log__Command *cmd, size_t len,
@@ -106,7 +137,7 @@ static enum kl_status dispatch(struct kl_txn *txn, const Kluis__Log__Command *cm
         return kl_refuse(out, KL_UNIMPLEMENTED, NULL);
     }
     /* From level 20 on, a swap can carry all access policies of its vault. */
-    if (len > row->command_max &&
+    if (len > row->command_max + audit_size(cmd) &&
         (cmd->op_case != KLUIS__LOG__COMMAND__OP_VAULT_SWAP || level < KL_LEVEL_20)) {
         return kl_refuse(out, KL_INVALID_ARGUMENT, NULL);
     }
@@ -216,6 +247,9 @@ static enum kl_status apply_command(struct kl_txn *txn, struct kl_bytes bytes,
     }
     if (st == KL_OK && out.status == KL_OK && results->observe != NULL) {
         results->observe(results->observe_ctx, cmd, bytes.len, out.object);
+    }
+    if (st == KL_OK && out.status == KL_OK && cmd->audit != NULL && results->audit != NULL) {
+        pass_audit(cmd, &out, results);
     }
     return st;
 }

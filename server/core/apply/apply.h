@@ -25,6 +25,7 @@ struct kl_outcome {
     const Kluis__Store__ObjectRecord *object;
     const Kluis__Store__VaultRecord *vault;
     uint32_t count;
+    uint64_t purged; /* A PurgeDue sets bit i if it purges item i. The result does not have it. */
     const Kluis__Log__MoveState *move;
     char *etag;
 };

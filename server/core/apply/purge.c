@@ -139,6 +139,8 @@ static enum kl_status purge_due_item(struct kl_txn *txn, const Kluis__Store__Pur
     return KL_OK;
 }
 
+_Static_assert(KL_PURGE_BATCH_MAX <= 64, "kl_outcome.purged needs a bit for each item");
+
 enum kl_status kl_apply_purge_due(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                   struct kl_outcome *out)
 {
@@ -153,11 +155,13 @@ enum kl_status kl_apply_purge_due(struct kl_txn *txn, const Kluis__Log__Command 
         }
     }
     for (size_t i = 0; i < op->n_items; i++) {
+        const uint32_t before = out->count;
         enum kl_status st = purge_due_item(txn, op->items[i], op->due_ms[i], out);
 
         if (st != KL_OK) {
             return st;
         }
+        out->purged |= (uint64_t)(out->count - before) << i;
     }
     return KL_OK;
 }

@@ -16,8 +16,18 @@
 static const struct kl_method *const method = KL_RPC(Audit, List);
 
 enum { NEW_VAULT_MS = 3000 }; /* The time that followers get to apply a vault's creation. */
+enum { SHOWN_MAX = 64 };
+
+/* What one page passes to the next, in hex at the end of $skiptoken. */
+struct memory {
+    /* Some node may lack records of changes. Until then no copy is needed, so that even a burst of
+     * changes that overflows `shown` has no repetitions. */
+    uint8_t needs_copies;
+    uint8_t shown[SHOWN_MAX][4]; /* The last numbers of struct kl_audit_shown, newest first. */
+};
 
 struct search {
+    struct memory memory;
     struct kl_audit_query query;
     Kluis__V1__AuditListRequest request;
     char *operations[KL_AUDIT_OPERATIONS_MAX + 1];
@@ -86,16 +96,23 @@ static const char *read_filter(struct kl_exchange *x, struct search *s)
 
 /* ---- querying the nodes ---- */
 
-static bool is_skiptoken(const char *text)
+/* Checks $skiptoken, and reads its memory if it has one. */
+static bool read_skiptoken(const char *text, struct memory *memory)
 {
-    enum { TOKEN_LEN = 32 };
+    enum { PLACE_LEN = 32 }; /* The page token of an earlier release has one place, not two. */
 
     while (*text == '.') {
+        size_t n;
+
+        if (text[1] == 'm') {
+            return kl_hex_decode(text + 2, (uint8_t *)memory, sizeof *memory) == KL_OK;
+        }
         text += 1 + strspn(text + 1, "0123456789");
-        if (*text != '-' || strspn(text + 1, "0123456789abcdef") != TOKEN_LEN) {
+        n = *text == '-' ? strspn(text + 1, "0123456789abcdef") : 0;
+        if (n != PLACE_LEN && n != 2 * PLACE_LEN) {
             return false;
         }
-        text += 1 + TOKEN_LEN;
+        text += 1 + n;
     }
     return *text == '\0';
 }
@@ -126,6 +143,10 @@ static json_t *time_json(uint64_t ms)
 static void add_gap(struct search *s, const Kluis__V1__AuditNode *node,
                     const Kluis__V1__AuditGap *gap)
 {
+    /* These gaps leave the long-term log whole. */
+    if (strcmp(gap->code, "rotated") != 0 && strcmp(gap->code, "summarized") != 0) {
+        s->memory.needs_copies = true;
+    }
     (void)json_array_append_new(s->missing, json_pack("{s:s, s:s, s:s, s:o, s:o}", "node",
                                                       node->name, "reason", gap->reason, "code",
                                                       gap->code, "from", time_json(gap->from_ms),
@@ -163,6 +184,7 @@ static void ask_nodes(struct kl_exchange *x, const Kluis__V1__AuditListResponse 
                       const char *skiptoken, struct search *s)
 {
     s->request.list_nodes = false;
+    s->request.with_copies = true;
     s->request.page_size = KL_PAGE_MAX;
     s->request.vault_created_ms = first->vault_created_ms;
     for (size_t i = 0; i < first->n_nodes; i++) {
@@ -191,19 +213,60 @@ static json_t *record_json(const Kluis__V1__AuditRecord *r, const char *node)
                      details == NULL ? json_object() : details);
 }
 
-static json_t *merge(struct search *s)
+static uint32_t folded(uint64_t number)
 {
+    return (uint32_t)(number >> 32) ^ (uint32_t)number;
+}
+
+static bool was_shown(void *memory, uint64_t number)
+{
+    const struct memory *m = memory;
+
+    for (size_t i = 0; i < SHOWN_MAX; i++) {
+        if (kl_get_be32(m->shown[i]) == folded(number)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void note_shown(void *memory, uint64_t number)
+{
+    struct memory *m = memory;
+
+    memmove(m->shown + 1, m->shown, sizeof m->shown - sizeof m->shown[0]);
+    kl_put_be32(m->shown[0], folded(number));
+}
+
+/* Returns false for a copy whose original must be among the results. A witness is not asked. */
+static bool is_needed(const struct search *s, const Kluis__V1__AuditListResponse *first,
+                      const Kluis__V1__AuditRecord *r)
+{
+    for (size_t i = 0; !s->memory.needs_copies && i < first->n_nodes; i++) {
+        if (first->nodes[i]->node_id == r->copied_from) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static json_t *merge(struct search *s, const Kluis__V1__AuditListResponse *first)
+{
+    const struct kl_audit_shown shown = {was_shown, note_shown, &s->memory};
     json_t *values = json_array();
 
-    for (size_t n = 0; n < KL_PAGE_MAX; n++) {
+    while (json_array_size(values) < KL_PAGE_MAX) {
         const size_t i = kl_audit_newest(&s->query, s->cursors, s->n);
         struct kl_audit_cursor *c = &s->cursors[i];
+        const Kluis__V1__AuditRecord *r;
 
         if (i == s->n || c->taken == c->page->n_records) {
             break;
         }
-        (void)json_array_append_new(values,
-                                    record_json(c->page->records[c->taken++], s->nodes[i]->name));
+        r = c->page->records[c->taken++];
+        if (is_needed(s, first, r) && kl_audit_is_new(&shown, r)) {
+            (void)json_array_append_new(values, record_json(r, s->nodes[i]->name));
+        }
     }
     return values;
 }
@@ -212,6 +275,7 @@ static json_t *next_link(struct kl_exchange *x, const struct search *s)
 {
     const char *filter = kl_gate_query(x, "$filter");
     const char *token = "";
+    char memory[2 * sizeof s->memory + 1];
 
     for (size_t i = 0; i < s->n; i++) {
         const char *next = kl_audit_next_token(&s->query, &s->cursors[i]);
@@ -223,9 +287,10 @@ static json_t *next_link(struct kl_exchange *x, const struct search *s)
     if (token[0] == '\0') {
         return json_null();
     }
+    kl_hex_encode((const uint8_t *)&s->memory, sizeof s->memory, memory);
     return json_string(kl_gate_text(
-        x, "%s/auditrecords?api-version=%s%s%s&$skiptoken=%s", kl_gate_vault_url(x, x->vault),
-        x->api, filter[0] == '\0' ? "" : "&$filter=", kl_data_encode(x, filter), token));
+        x, "%s/auditrecords?api-version=%s%s%s&$skiptoken=%s.m%s", kl_gate_vault_url(x, x->vault),
+        x->api, filter[0] == '\0' ? "" : "&$filter=", kl_data_encode(x, filter), token, memory));
 }
 
 /* Lists a vault's audit records. The leader is called first, because it checks the caller's current
@@ -241,7 +306,7 @@ static void list(struct kl_exchange *x)
     json_t *values;
     enum kl_status st;
 
-    if (!is_skiptoken(skiptoken)) {
+    if (!read_skiptoken(skiptoken, &s.memory)) {
         kl_gate_refuse(
             x, 400, "BadParameter", NULL,
             "$skiptoken is malformed. Use the value from the nextLink of the previous page.");
@@ -270,7 +335,7 @@ static void list(struct kl_exchange *x)
     }
     s.missing = json_array();
     ask_nodes(x, &first, skiptoken, &s);
-    values = merge(&s);
+    values = merge(&s, &first);
     kl_gate_answer(x, 200, "",
                    json_pack("{s:o, s:b, s:o, s:o}", "value", values, "filtered", true, "missing",
                              s.missing, "nextLink", next_link(x, &s)));

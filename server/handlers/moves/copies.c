@@ -277,6 +277,7 @@ static enum kl_status point_claim(struct kl_call *call, struct kl_plan *plan)
     struct resolution *s = call->state;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Store__ClaimRepair repair = KLUIS__STORE__CLAIM_REPAIR__INIT;
+    enum kl_status st;
 
     repair.vault = req->vault;
     repair.claim_id = (ProtobufCBinaryData){KL_ID_LEN, s->claim_id};
@@ -286,7 +287,9 @@ static enum kl_status point_claim(struct kl_call *call, struct kl_plan *plan)
     repair.epoch = s->epoch;
     command.op_case = KLUIS__LOG__COMMAND__OP_CLAIM_REPAIR;
     command.claim_repair = &repair;
-    return kl_plan_propose(call, &command, true, claim_pointed, plan);
+    st = kl_plan_propose(call, &command, true, claim_pointed, plan);
+    plan->copy = KL_COPY_CHANGE;
+    return st;
 }
 
 static enum kl_status rival_outranked(struct kl_call *call, enum kl_status status,

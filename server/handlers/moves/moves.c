@@ -56,6 +56,7 @@ static enum kl_status ask(struct kl_call *call, Kluis__V1__MoveControlRequest__A
 {
     struct move_call *state = call->state;
     Kluis__V1__MoveControlRequest request = KLUIS__V1__MOVE_CONTROL_REQUEST__INIT;
+    enum kl_status st;
 
     request.action = action;
     request.vault = state->vault->name;
@@ -70,7 +71,11 @@ static enum kl_status ask(struct kl_call *call, Kluis__V1__MoveControlRequest__A
         request.location = req->location;
         request.group = action == ACTION(PLAN) ? req->group : state->target;
     }
-    return kl_plan_remote(CONTROL_METHOD, 0, &request.base, then, plan);
+    st = kl_plan_remote(CONTROL_METHOD, 0, &request.base, then, plan);
+    if (action == ACTION(START) || action == ACTION(CANCEL)) {
+        plan->copy = KL_COPY_CHANGE;
+    }
+    return st;
 }
 
 static enum kl_status ask_first(struct kl_call *call, const char *name,
@@ -281,7 +286,16 @@ static bool region_is_up(const struct kl_node_view *node, const char *region)
 static enum kl_status propose(struct kl_call *call, struct kl_move_command *c, struct kl_plan *plan)
 {
     const Kluis__V1__MoveControlRequest *req = (const void *)call->request;
+    uint32_t level = KL_LEVEL_1;
 
+    if (req->audit.len != 0 && kl_call_level(call, &level) == KL_OK && level >= KL_LEVEL_20) {
+        const enum kl_status st = kl_arena_unpack(call->arena, &kluis__log__audit_copy__descriptor,
+                                                  kl_pb_view(req->audit), &c->command.audit);
+
+        if (st != KL_OK) {
+            return st;
+        }
+    }
     c->command.request_id = req->request_id;
     c->command.expires_ms = req->expires_ms;
     return kl_plan_propose(call, &c->command, true, updated, plan);

@@ -2,7 +2,8 @@
  * Implements Audit.List and Audit.Search, which return records from this node's audit log. List
  * returns only the records of one live vault, and Search those of any vault name or all records.
  * A page token is a position in the log files: the file id and the offset of a line end, 8 bytes
- * each, big-endian, in hex. Even with a forged token, the caller receives only complete records
+ * each, big-endian, in hex. With `with_copies`, a position in the copies follows, and a file id of
+ * all ones means that no records remain there. Even with a forged token, the caller receives only complete records
  * that it may see.
  */
 #include "server/handlers/vaults/audit.h"
@@ -35,6 +36,7 @@ struct page {
     const Kluis__Store__VaultRecord *vault; /* The vault of a List call; NULL for Search. */
     uint64_t created_ms;                    /* When the vault was created, by this node's clock. */
     bool time_lags; /* The cluster time is behind that clock, so created_ms may be too late. */
+    struct kl_audit_place copies_place;
     bool undecided; /* A matching record was left out only because of such a created_ms. */
 };
 
@@ -49,15 +51,18 @@ static char *page_token(struct kl_arena *arena, struct kl_audit_place place)
     return kl_arena_text(arena, text);
 }
 
-static enum kl_status read_token(struct kl_call *call, const char *text, struct kl_audit_place *out)
+static enum kl_status read_token(struct kl_call *call, const char *text, struct page *p)
 {
-    uint8_t bytes[PLACE_LEN] = {0};
+    uint8_t bytes[2 * PLACE_LEN] = {0};
+    const size_t n = strlen(text) == 2 * sizeof bytes ? sizeof bytes : PLACE_LEN;
 
-    if (text[0] != '\0' && kl_hex_decode(text, bytes, sizeof bytes) != KL_OK) {
+    if (text[0] != '\0' && kl_hex_decode(text, bytes, n) != KL_OK) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "page_token",
                              "the token must come from the previous page of this list");
     }
-    *out = (struct kl_audit_place){kl_get_be64(bytes), kl_get_be64(bytes + 8)};
+    p->search.place = (struct kl_audit_place){kl_get_be64(bytes), kl_get_be64(bytes + 8)};
+    p->copies_place =
+        (struct kl_audit_place){kl_get_be64(bytes + PLACE_LEN), kl_get_be64(bytes + PLACE_LEN + 8)};
     return KL_OK;
 }
 
@@ -207,6 +212,8 @@ static bool add_record(void *arg, const struct kl_audit_found *found)
     to->app_id = kl_arena_text(p->arena, from->app_id);
     to->vault_id = kl_arena_text(p->arena, from->vault_id);
     to->details = kl_arena_text(p->arena, from->details);
+    to->change = from->change;
+    to->copied_from = from->copied_from;
     if (p->vault == NULL) {
         to->vault = kl_arena_text(p->arena, relation != UNRELATED ? from->vault : "");
     } else if (from->vault[0] == '\0') {
@@ -425,7 +432,8 @@ static enum kl_status count_replacements(const struct kl_node_view *node, uint64
     return st;
 }
 
-static enum kl_status fill_page(struct kl_call *call, struct page *p)
+/* Takes one step in the node's own records, or in its copies. */
+static enum kl_status read_page(struct kl_call *call, struct page *p)
 {
     Kluis__V1__AuditListResponse *r = p->r;
     struct kl_audit_search *search = &p->search;
@@ -436,8 +444,13 @@ static enum kl_status fill_page(struct kl_call *call, struct page *p)
     if (r->records == NULL || r->gaps == NULL) {
         return KL_NO_MEMORY;
     }
+    if (search->place.file == UINT64_MAX) {
+        return KL_OK;
+    }
     st = st == KL_OK && r->filtered ? count_replacements(call->node, &search->replacements) : st;
-    st = st == KL_OK && p->query.filter.principal[0] != '\0' ? find_ids(call->node, p) : st;
+    st = st == KL_OK && p->query.filter.principal[0] != '\0' && p->query.ids_n == 0
+             ? find_ids(call->node, p)
+             : st;
     st = st == KL_OK ? kl_audit_search(call->node->audit, search) : st;
     if (st == KL_NOT_FOUND) {
         r->no_file = true;
@@ -456,6 +469,70 @@ static enum kl_status fill_page(struct kl_call *call, struct page *p)
         r->n_gaps += kl_audit_gap(&p->query, KL_GAP_CLOCK, 0, p->created_ms, r->gaps[r->n_gaps]);
     }
     return st;
+}
+
+/* Returns the token for the remaining records of both cursors. */
+static char *joint_token(struct page *p, const struct kl_audit_cursor cursors[2])
+{
+    static const char end[] = "ffffffffffffffff0000000000000000";
+    const char *own = kl_audit_next_token(&p->query, &cursors[0]);
+    const char *copies = kl_audit_next_token(&p->query, &cursors[1]);
+    char text[4 * PLACE_LEN + 1];
+
+    (void)snprintf(text, sizeof text, "%s%s", own[0] == '\0' ? end : own,
+                   copies[0] == '\0' ? end : copies);
+    return kl_arena_text(p->arena, text);
+}
+
+/* Fills the response with the newest records of two pages, as far as their order is known. */
+static void merge_pages(struct page *p, struct kl_audit_cursor cursors[2])
+{
+    Kluis__V1__AuditListResponse *r = p->r;
+    size_t i = kl_audit_newest(&p->query, cursors, 2);
+
+    for (; i < 2 && r->n_records < p->max && cursors[i].taken < cursors[i].page->n_records;
+         i = kl_audit_newest(&p->query, cursors, 2)) {
+        char *token = joint_token(p, cursors);
+
+        r->records[r->n_records] = cursors[i].page->records[cursors[i].taken++];
+        r->records[r->n_records++]->page_token = token;
+    }
+    r->next_page_token = i < 2 ? joint_token(p, cursors) : kl_pb_text("");
+    if (i < 2) {
+        r->reached = kl_arena_text(p->arena, kl_audit_next_time(&cursors[i]));
+    }
+}
+
+static enum kl_status fill_page(struct kl_call *call, struct page *p)
+{
+    const Kluis__V1__AuditListRequest *req = (const void *)call->request;
+    Kluis__V1__AuditListResponse *r = p->r;
+    Kluis__V1__AuditListResponse own, copies = KLUIS__V1__AUDIT_LIST_RESPONSE__INIT;
+    struct kl_audit_cursor cursors[2] = {{.page = &own}, {.page = &copies}};
+    enum kl_status st = read_page(call, p);
+
+    if (st != KL_OK || !req->with_copies || r->no_file) {
+        return st;
+    }
+    /* A gap in the copies is none in the result, because they only repeat other records. */
+    own = *r;
+    p->r = &copies;
+    p->search.in_copies = true;
+    p->search.copied_from_ms = 0;
+    p->search.place = p->copies_place;
+    st = read_page(call, p);
+    p->r = r;
+    if (st != KL_OK) {
+        return st;
+    }
+    r->n_records = 0;
+    r->records = kl_arena_array(call->arena, p->max, sizeof(Kluis__V1__AuditRecord *));
+    if (r->records == NULL) {
+        return KL_NO_MEMORY;
+    }
+    own.filtered = copies.filtered = true;
+    merge_pages(p, cursors);
+    return KL_OK;
 }
 
 /* Starts the period at the vault's creation, because earlier records belong to an earlier vault
@@ -504,7 +581,7 @@ static enum kl_status begin_page(struct kl_call *call, const Kluis__Store__Vault
     start_at_creation(call->node, req->vault_created_ms, p);
     st = kl_field_page_size(call, req->page_size, &p->max);
     p->max = req->large_page ? LARGE_PAGE : p->max;
-    return st == KL_OK ? read_token(call, req->page_token, &p->search.place) : st;
+    return st == KL_OK ? read_token(call, req->page_token, p) : st;
 }
 
 static bool may_search(const struct kl_call *call)

@@ -135,7 +135,7 @@ static enum kl_status store_request(struct kl_call *call, const struct kl_purge_
 {
     Kluis__Item__PurgeRequest now = KLUIS__ITEM__PURGE_REQUEST__INIT;
     struct kl_changes *changes = NULL;
-    const enum kl_status st = kl_call_changes(call, &changes);
+    enum kl_status st = kl_call_changes(call, &changes);
 
     if (st != KL_OK) {
         return st;
@@ -158,7 +158,9 @@ static enum kl_status store_request(struct kl_call *call, const struct kl_purge_
     kl_changes_put(changes, KL_ITEM_PURGE, name, record, &now.base);
     /* Propose this without the caller's request id, because the purge itself may still follow under
      * that id. When the call is planned again, the caller is one of the recorded approvers. */
-    return kl_propose_changes(call, changes, true, kl_item_step_done, plan);
+    st = kl_propose_changes(call, changes, true, kl_item_step_done, plan);
+    plan->copy = KL_COPY_APPROVAL;
+    return st;
 }
 
 /* Leaves the purges of a protected vault to the scheduler while a restore's day of grace is not

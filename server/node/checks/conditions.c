@@ -21,6 +21,9 @@ unsigned kl_node_conditions(void *ctx)
         conditions |= atomic_load(&node->hsm_failed) ? KL_HSM_FAILED : KL_HSM_WORKS;
         conditions |= atomic_load(&node->wrap_check) << KL_WRAP_CHECK_SHIFT;
     }
+    if (!kl_audit_takes_values(node->audit)) {
+        conditions |= KL_AUDIT_FAILED;
+    }
     /* The groups' threads read this copy, which the seal manager refreshes in every round. */
     atomic_store(&node->conditions[kl_node_position(node, node->view.node_id)], conditions);
     return conditions;
@@ -128,14 +131,19 @@ bool kl_node_should_yield(struct kl_node *node, uint16_t group, uint64_t node_id
     const int at = kl_node_position(node, node_id);
     const unsigned own = at < 0 ? 0 : atomic_load(&node->conditions[at]);
     const bool expired = (own & KL_CERTIFICATE_EXPIRED) != 0;
+    const bool withholds = (own & KL_AUDIT_FAILED) != 0;
 
     /* The metadata group holds no HSM keys. */
     if (at < 0 || node->infos[at].witness ||
-        (!expired && (group == 0 || (own & KL_HSM_FAILED) == 0))) {
+        (!expired && !withholds && (group == 0 || (own & KL_HSM_FAILED) == 0))) {
         return false;
     }
     for (size_t i = 0; i < node->view.nodes_n; i++) {
-        if ((expired || (atomic_load(&node->conditions[i]) & KL_HSM_WORKS) != 0) &&
+        const unsigned other = atomic_load(&node->conditions[i]);
+
+        /* A node that returns no values is worse than one without its HSM. */
+        if ((expired ||
+             ((other & KL_AUDIT_FAILED) == 0 && (withholds || (other & KL_HSM_WORKS) != 0))) &&
             node->infos[i].marks == 0 && can_serve(node, i) &&
             node->view.votes(node, group, node->infos[i].node_id)) {
             return true;

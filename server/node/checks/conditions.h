@@ -20,6 +20,7 @@ enum kl_condition {
     KL_HSM_WORKS = 1 << 3, /* A node without HSM keys has neither this condition nor the next. */
     KL_HSM_FAILED = 1 << 4,
     KL_PIN_REFUSED = 1 << 5,
+    KL_AUDIT_FAILED = 1 << 6, /* The node returns no values, because it cannot record them. */
 };
 enum { KL_WRAP_CHECK_SHIFT = 8 }; /* The higher bits hold the check value of the HSM's wrap key. */
 

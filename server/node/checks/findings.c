@@ -146,6 +146,9 @@ static void check_audit(struct kl_node *node, struct kl_finding_list *list)
     const uint64_t span_ms = kl_audit_span_ms(node->audit);
     char path[KL_NODE_PATH_LEN], key[KL_NODE_PATH_LEN + sizeof ".key"];
     const bool has_file = kl_node_audit_file(c, path);
+    const uint64_t wanted =
+        kl_audit_bytes_max(c->audit_file_bytes, c->audit_files, c->audit_long_term_bytes);
+    struct statvfs disk;
 
     if (!sent && !has_file) {
         kl_findings_note(list, KL_CHECK_AUDIT, "failed", "the node keeps no audit log",
@@ -154,6 +157,12 @@ static void check_audit(struct kl_node *node, struct kl_finding_list *list)
                span_ms < AUDIT_DAYS * KL_DAY_MS) {
         kl_findings_fail(list, KL_CHECK_AUDIT, "the audit files reach back less than %llu h",
                          (unsigned long long)span_ms / HOUR_MS + 1);
+    } else if (!sent && statvfs(path, &disk) == 0 && disk.f_blocks != 0 &&
+               wanted > (uint64_t)disk.f_blocks * disk.f_frsize) {
+        kl_findings_note(list, KL_CHECK_AUDIT, "failed",
+                         "the audit limits exceed the disk, so the node keeps a shorter history",
+                         "Enlarge the disk, or lower audit_file_bytes and audit_long_term_bytes.",
+                         NULL);
     }
     (void)snprintf(key, sizeof key, "%s.key", path);
     if (has_file && c->audit_format == KL_CONFIG_AUDIT_AZURE) {

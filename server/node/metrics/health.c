@@ -121,9 +121,14 @@ static bool audit_refuses(struct check *c)
     return !kl_audit_takes(c->node->audit);
 }
 
+static bool audit_withholds(struct check *c)
+{
+    return !kl_audit_takes_values(c->node->audit) && kl_audit_takes(c->node->audit);
+}
+
 static bool audit_loses(struct check *c)
 {
-    return kl_audit_fails(c->node->audit) && kl_audit_takes(c->node->audit);
+    return kl_audit_fails(c->node->audit) && kl_audit_takes_values(c->node->audit);
 }
 
 static bool long_term_audit_fails(struct check *c)
@@ -599,6 +604,9 @@ static const struct kind {
      "node."},
     {"table_damaged", KL_SEVERITY_WARNING, REPLICAS, has_damaged_table, "has a damaged table file",
      "Replace this node's data directory; see \"Damaged or lost disk\" in kluisd(8)."},
+    {"audit_withholding", KL_SEVERITY_WARNING, NODE, audit_withholds,
+     "the audit log has no space or cannot be written, so this node returns no values",
+     "Free space for audit_file, or repair the other destinations in audit_to."},
     {"disk_full", KL_SEVERITY_WARNING, NODE, disk_is_full, "no disk space",
      "Free space in the file system of data_dir, enlarge it, or delete and purge data."},
     {"disk_stalled", KL_SEVERITY_WARNING, NODE, disk_is_stalled,

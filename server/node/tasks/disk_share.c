@@ -14,7 +14,6 @@ enum {
     WORK_FIRST_US = 20000,
     WORK_URGENT_US = 100000,
     TIMES_FREE = 8,
-    AUDIT_PART = 5, /* At most this fraction of a small disk is kept for the audit logs. */
     /* Log segments and tables appear in steps of several MiB, so this much does not count as free. */
     MARGIN_BYTES = 2 * KL_STORE_HEADROOM,
     /* Until a vault is measured, its known part may reach only this fraction of the limit. */
@@ -31,9 +30,9 @@ static uint64_t less(uint64_t a, uint64_t b)
 static uint64_t audit_margin(const struct kl_config *c, uint64_t total)
 {
     const uint64_t most =
-        (uint64_t)c->audit_file_bytes * (c->audit_files + 1) + c->audit_long_term_bytes;
+        kl_audit_bytes_max(c->audit_file_bytes, c->audit_files, c->audit_long_term_bytes);
 
-    return most < total / AUDIT_PART ? most : total / AUDIT_PART;
+    return most < total / KL_AUDIT_DISK_PART ? most : total / KL_AUDIT_DISK_PART;
 }
 
 struct share {

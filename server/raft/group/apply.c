@@ -232,6 +232,9 @@ static enum kl_status apply_one(struct kl_group *g, uint64_t index, struct kl_by
     newest.view.scan = newest_scan;
     kl_results_init(&results);
     kl_vault_sizes_follow(g->sizes, index, &results);
+    /* An entry that waits for disk space is tried many times. */
+    results.audit = index > g->audited ? g->options.audit : NULL;
+    results.audit_ctx = g->options.audit_ctx;
     kl_batch_clear(&g->batch);
     st = kl_entry_parse(bytes, &entry);
     if (st != KL_OK) {
@@ -239,6 +242,7 @@ static enum kl_status apply_one(struct kl_group *g, uint64_t index, struct kl_by
     }
     st = kl_group_read_status(g, kl_core_apply(index, bytes, &newest.view, &g->batch, &results));
     if (st == KL_OK) {
+        g->audited = index;
         st = kl_batch_status(&g->batch);
     }
     if (st == KL_OK && g->batch.count != 0) {

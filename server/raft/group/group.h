@@ -83,6 +83,9 @@ struct kl_group_options {
      * result may change while the group runs. If NULL, all nodes are in the home region. */
     uint8_t (*distance)(void *ctx, uint16_t group, uint64_t node_id);
     void *distance_ctx;
+    /* As in kl_results. It runs on the group's thread, before the store is written. May be NULL. */
+    void (*audit)(void *ctx, const char *principal, struct kl_bytes lines);
+    void *audit_ctx;
     /* The node's table of fitness reports (fitness.h), borrowed. If NULL, all nodes are fit. */
     struct kl_fitness *fitness;
     /* The node's confirmation rounds (rounds.h), borrowed. It may be NULL in a group without peers

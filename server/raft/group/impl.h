@@ -306,6 +306,7 @@ struct kl_group {
     /* Applying. */
     _Atomic uint64_t applied; /* last index applied to the store; readable from any thread */
     uint64_t applied_ms;
+    uint64_t audited; /* The last entry whose audit lines were passed on. */
     struct kl_batch batch;
     struct kl_apply_backlog *backlog, **backlog_tail;
     size_t backlog_bytes;

@@ -517,7 +517,8 @@ static const char *reason_of(const struct kl_group *g, const struct search *s)
         return "shredding of purged data is overdue on this node";
     }
     if (s->own == KL_DISTANCE_DRAINED || s->own == KL_DISTANCE_UNABLE) {
-        return "this node is drained, sealed or quarantined, or its HSM or certificate has failed";
+        return "this node is drained, sealed or quarantined, or its HSM, certificate or audit log "
+               "has failed";
     }
     if (s->own == KL_DISTANCE_WITNESS) {
         return "this node is a witness, or is leaving the group";

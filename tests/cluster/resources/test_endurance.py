@@ -6,7 +6,7 @@ The live data is bounded. These settings let everything that a node keeps by des
     events, deleted objects          7 days, or the vault's retention        day_ms = 30 s, so 3.5 minutes
     purged data, Raft log            shredding or the next snapshot          shred_within = 4 minutes
     request ids                      the request has expired                 unchanged
-    audit log                        audit_file_bytes * (audit_files + 1)    2 MiB
+    audit log                        audit_file_bytes * (audit_files + 2)    3 MiB
     block cache                      cache_bytes in each group               1 MiB
     scheduled backups                --keep                                  3 files
 
@@ -58,8 +58,8 @@ TOLERANCE = {"allocated": 256, "resident": 512, "descriptors": 1, "threads": 0, 
              "audit": 256, "other files": 16, "backups": 256}
 COLUMNS = (*TOLERANCE, "LevelDB LOG", "manifests", "long-term")
 LOG_LINES, MANIFEST_KIB_PER_MINUTE = 1000, 8
-# The long-term audit log has many small files, and each occupies whole blocks.
-LONG_TERM_KIB, LONG_TERM_OVERHEAD_KIB = 1024, 256
+# The long-term audit log has many small files, and each occupies whole blocks. Its folder also holds the copies.
+LONG_TERM_KIB, LONG_TERM_OVERHEAD_KIB = 1024, 512 + 512
 
 
 class Loaded(Cluster):

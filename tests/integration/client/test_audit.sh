@@ -115,8 +115,8 @@ kluis audit verify trail/audit.log >said 2>&1 || code=$?
 [ "$code" = 7 ] || fail "exit $code for a trail without its end"
 grep -q 'the end was cut off' said || fail "the cut was not found: $(cat said)"
 
-# By default the node keeps serving when it cannot write the audit log. It stays ready and reports the loss.
-sed -i '/^audit_on_loss/d' conf
+# With `count`, the node keeps serving when it cannot write the audit log. It stays ready and reports the loss.
+sed -i 's/^audit_on_loss.*/audit_on_loss = count/' conf
 rm trail/*
 start
 dd if=/dev/zero of=trail/ballast bs=4k 2>/dev/null || true

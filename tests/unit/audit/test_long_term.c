@@ -369,22 +369,34 @@ TEST(summaries, each_object_has_a_record)
     kl_audit_free(l.audit);
 }
 
-TEST(summaries, first_reads_that_would_use_up_the_reserve_are_lost)
+/* Every value has its record until the reserve is spent, and values leave again once there is
+ * space. */
+TEST(summaries, values_stop_when_the_reserve_is_spent)
 {
+    unsigned served = 0;
+    char name[16];
     struct log l;
 
     prepare(&l, KL_AUDIT_KLUIS);
-    use_up_allowance(&l);
-    free_bytes = 1 << 20;
-    for (unsigned i = 1; i <= 100; i++) {
-        put(&l, "reader", false, i);
-    }
-    CHECK_EQ(search(&l, "SecretGet", "s100", 0).gaps, 1u << KL_GAP_SUMMARIZED);
-    CHECK(kl_audit_lost(l.audit) > 90 && kl_audit_fails(l.audit));
-    check_purges(&l, 0, 0, 0);
+    l.o.refuse_values = true;
+    l.o.file_max = 1 << 18;
+    l.o.files_max = 2;
     free_bytes = UINT64_MAX;
-    CHECK_EQ(search(&l, "SecretGet", "s100", 0).gaps, DROPPED);
-    CHECK(!kl_audit_fails(l.audit));
+    restart(&l);
+    free_bytes = 1 << 20;
+    while (kl_audit_takes_values(l.audit)) {
+        CHECK(++served < 10000);
+        put(&l, "reader", false, served);
+    }
+    (void)snprintf(name, sizeof name, "s%u", served);
+    CHECK(served > 100 && kl_audit_lost(l.audit) == 0 && kl_audit_fails(l.audit));
+    CHECK_EQ(search(&l, "SecretGet", name, 0).found, 1);
+    put_purges(&l, "officer", 1, 0);
+    check_purges(&l, 1, 0, 0);
+    free_bytes = UINT64_MAX;
+    while (!kl_audit_takes_values(l.audit)) {
+        (void)usleep(1000);
+    }
     kl_audit_free(l.audit);
 }
 

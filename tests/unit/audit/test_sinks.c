@@ -174,6 +174,53 @@ TEST(sinks, full_disk_that_is_counted)
     kl_audit_free(audit);
 }
 
+/* The records of values that were on their way when the log failed are written later, in their
+ * order. Meanwhile no further value may leave. */
+TEST(sinks, no_value_loses_its_record)
+{
+    static const enum disk faults[] = {FULL, HANGS};
+
+    for (size_t i = 0; i < sizeof faults / sizeof faults[0]; i++) {
+        struct kl_audit_record read = {
+            .method = "/kluis.v1.Secrets/Get", .status = "OK", .discloses = true};
+        char path[TRAIL_PATH_LEN];
+        char said[2000];
+        struct kl_audit_options o;
+        struct kl_audit *audit;
+        struct trail_files files;
+        const char *first;
+        pthread_t thread;
+
+        trail_path(path);
+        o = trail_options(path);
+        o.refuse_values = true;
+        audit = trail_open(&o);
+        CHECK(kl_audit_takes_values(audit));
+        atomic_store(&disk, faults[i]);
+        CHECK_EQ(pthread_create(&thread, NULL, write_one, audit), 0);
+        while (faults[i] == HANGS && atomic_load(&hanging) == 0) {
+            (void)sched_yield();
+        }
+        read.subject = "vault/first";
+        kl_audit_write(audit, &read);
+        read.subject = "vault/second";
+        kl_audit_write(audit, &read);
+        CHECK(!kl_audit_takes_values(audit));
+        CHECK(kl_audit_takes(audit));
+        atomic_store(&disk, GOES);
+        CHECK_EQ(pthread_join(thread, NULL), 0);
+        while (!kl_audit_takes_values(audit)) {
+            (void)sched_yield();
+        }
+        kl_audit_free(audit);
+        trail_read(path, &files);
+        first = strstr(files.list[0].text, "secrets/first");
+        CHECK(first != NULL && strstr(first, "secrets/second") != NULL);
+        trail_free(&files);
+        CHECK_EQ(trail_verify(path, said, sizeof said), 0);
+    }
+}
+
 /* ---- syslog ---- */
 
 static int listen_as_syslog(const char *path)

@@ -585,7 +585,7 @@ TEST(config, audit_words)
 
     CHECK_EQ(c->audit_format, KL_CONFIG_AUDIT_KLUIS);
     CHECK_EQ(c->audit_to, KL_CONFIG_AUDIT_FILE);
-    CHECK_EQ(c->audit_on_loss, KL_CONFIG_AUDIT_COUNT);
+    CHECK_EQ(c->audit_on_loss, KL_CONFIG_AUDIT_WITHHOLD);
     c = parse(
         CLUSTER THIS
         "audit_format = azure\naudit_to = stdout , file\naudit_on_loss = refuse\n" NODE1 PRINCIPAL,

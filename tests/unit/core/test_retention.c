@@ -3,6 +3,7 @@
 
 #include "common/limits.h"
 #include "server/audit/audit.h"
+#include "server/core/level.h"
 #include "server/retention/scheduler.h"
 #include "server/retention/vault_reconciler.h"
 
@@ -115,6 +116,42 @@ TEST(scheduler, audits_what_it_purged)
     CHECK(strstr(text, "vault/db\",\"status\":\"UNAVAILABLE") != NULL);
     CHECK(strstr(text, "vault/saved\",\"status\":\"OK") == NULL);
     CHECK(strstr(text, "NO_SPACE") == NULL);
+}
+
+static void collect_lines(void *lines, const char *principal, struct kl_bytes more)
+{
+    (void)principal;
+    CHECK_OK(kl_buf_put(lines, more.ptr, more.len));
+}
+
+/* A replica gets the audit record of each item that the command really purges, and of no other. */
+TEST(scheduler, gives_replicas_the_records_of_its_purges)
+{
+    struct bench b;
+    struct kl_scheduler_options options = {
+        .group = &b.group, .clock = &b.group.clock, .period_ms = PERIOD_MS};
+    struct kl_buf lines = KL_BUF(KL_AUDIT_BATCH_MAX);
+    char path[300], err[300];
+
+    (void)snprintf(path, sizeof path, "%s/copied.log", test_dir());
+    CHECK_OK(kl_audit_new(path, 1 << 20, 0, &options.audit, err, sizeof err));
+    bench_init(&b);
+    CHECK_EQ(world_apply(&b.w, level_raise(KL_LEVEL_20)), KL_OK);
+    kl_scheduler_free(b.s);
+    CHECK_OK(kl_scheduler_new(&options, &b.s));
+    (void)delete_one(&b, "saved", O + 1);
+    fake_group_sleep(&b.group, delete_one(&b, "db", O) - b.w.now + 2 * PERIOD_MS);
+    kl_scheduler_tick(b.s);
+    CHECK_EQ(world_apply(&b.w, object_recover("vault", "saved")), KL_OK);
+    b.w.results.audit = collect_lines;
+    b.w.results.audit_ctx = &lines;
+    fake_group_deliver(&b.group, KL_OK);
+    bench_done(&b);
+    kl_audit_free(options.audit);
+    CHECK_OK(kl_buf_put(&lines, "", 1));
+    CHECK(strstr((const char *)lines.ptr, "vault/db\",\"status\":\"OK") != NULL);
+    CHECK(strstr((const char *)lines.ptr, "vault/saved") == NULL);
+    kl_buf_wipe(&lines);
 }
 
 /* While the cluster's time is in doubt nothing is purged, but data of earlier purges is still

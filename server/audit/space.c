@@ -1,0 +1,135 @@
+/* Manages the reserves and the size limits of the audit logs; see space.h. */
+#include "server/audit/space.h"
+
+#include "server/runtime/log.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <libgen.h>
+#include <limits.h>
+#include <stdio.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
+
+enum {
+    CHECK_BYTES = 64 << 10, /* At most this much is written between two checks. */
+    RESERVE_PART = 64,      /* A reserve takes at most this fraction of its disk. */
+    /* A store on a full disk releases space for purges and revocations. No reserve takes this much
+     * of it. */
+    STORE_BYTES = KL_STORE_BALLAST / 3 * 2,
+    OWN_DISK_PERCENT = 75, /* The logs' part of a file system that does not have the stores. */
+    FILE_BYTES_MIN = 4 * KL_AUDIT_LINE_MAX,
+};
+
+static uint64_t least(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+/* Returns UINT64_MAX for a file system without a size limit, which reports no blocks. */
+static uint64_t total_of(const char *path)
+{
+    struct statvfs fs;
+
+    return statvfs(path, &fs) != 0 || fs.f_blocks == 0 ? UINT64_MAX
+                                                       : (uint64_t)fs.f_blocks * fs.f_frsize;
+}
+
+static bool is_same_disk(const char *a, const char *b)
+{
+    struct stat first, second;
+
+    return stat(a, &first) != 0 || stat(b, &second) != 0 || first.st_dev == second.st_dev;
+}
+
+/* ---- reserves ---- */
+
+static void check(struct kl_audit_reserve *r, const struct kl_trail *t)
+{
+    const uint64_t held = kl_trail_reserved(t);
+    uint64_t free_bytes, usable;
+    struct statvfs fs;
+
+    r->unchecked = 0;
+    if (fstatvfs(t->fd, &fs) != 0) {
+        return;
+    }
+    free_bytes = fs.f_blocks == 0 ? INT64_MAX : (uint64_t)fs.f_bavail * fs.f_frsize;
+    usable = free_bytes - least(free_bytes, r->shares_disk ? STORE_BYTES : 0);
+    /* A quota does not show in the free space. */
+    if (usable != 0 && held < r->bytes / 8 * 7 &&
+        fallocate(t->fd, FALLOC_FL_KEEP_SIZE, (off_t)t->size,
+                  (off_t)least(r->bytes, held + usable)) != 0 &&
+        (errno == ENOSPC || errno == EDQUOT)) {
+        free_bytes = usable = 0;
+    }
+    r->low = free_bytes < (r->shares_disk ? KL_STORE_BALLAST : r->bytes);
+    r->in_use = usable == 0;
+    r->spent = held + usable < r->bytes / 4;
+}
+
+void kl_audit_reserve_init(struct kl_audit_reserve *r, struct kl_trail *t, const char *data_dir,
+                           size_t most)
+{
+    if (data_dir != NULL) {
+        r->bytes = (size_t)least(least(most, t->file_max), total_of(t->path) / RESERVE_PART);
+        r->shares_disk = is_same_disk(t->path, data_dir);
+        check(r, t);
+    }
+}
+
+void kl_audit_reserve_update(struct kl_audit_reserve *r, struct kl_trail *t, size_t n)
+{
+    r->unchecked += n;
+    if (r->bytes != 0 && (r->low || r->unchecked >= least(CHECK_BYTES, r->bytes / 8))) {
+        check(r, t);
+    }
+}
+
+/* ---- size limits ---- */
+
+/* Returns the factor, at most 1, by which `wanted` bytes fit into the logs' part of a disk. */
+static double fit(const char *dir, const char *data_dir, uint64_t wanted)
+{
+    const uint64_t total = total_of(dir);
+    const uint64_t part =
+        is_same_disk(dir, data_dir) ? total / KL_AUDIT_DISK_PART : total / 100 * OWN_DISK_PERCENT;
+
+    return wanted <= part ? 1 : (double)part / (double)wanted;
+}
+
+void kl_audit_fit_limits(struct kl_audit_options *o)
+{
+    const uint64_t files = kl_audit_bytes_max(o->file_max, o->files_max, 0);
+    const uint64_t long_term = kl_audit_bytes_max(0, 0, o->long_term_bytes);
+    char path[PATH_MAX], long_term_dir[PATH_MAX];
+    double files_factor, long_term_factor;
+    const char *dir;
+    bool together;
+
+    if (o->path == NULL || o->data_dir == NULL) {
+        return;
+    }
+    (void)snprintf(path, sizeof path, "%s", o->path);
+    (void)snprintf(long_term_dir, sizeof long_term_dir, "%s/" KL_AUDIT_LONG_TERM_DIR, o->data_dir);
+    (void)mkdir(long_term_dir, 0700); /* It may also be a link to another disk. */
+    dir = dirname(path);
+    together = is_same_disk(dir, long_term_dir);
+    files_factor = fit(dir, o->data_dir, files + (together ? long_term : 0));
+    long_term_factor = together ? files_factor : fit(long_term_dir, o->data_dir, long_term);
+    if (files_factor < 1 || long_term_factor < 1) {
+        const size_t file_max = (size_t)((double)o->file_max * files_factor);
+
+        o->file_max = file_max > FILE_BYTES_MIN ? file_max : FILE_BYTES_MIN;
+        o->long_term_bytes = (size_t)((double)o->long_term_bytes * long_term_factor);
+        kl_log(KL_LOG_INFO, "audit",
+               "the audit logs get lower size limits, so that they fit the disk "
+               "audit_file_bytes=%zu audit_long_term_bytes=%zu",
+               o->file_max, o->long_term_bytes);
+    }
+}
+
+uint64_t kl_audit_bytes_max(uint64_t file_max, unsigned files_max, uint64_t long_term_bytes)
+{
+    return file_max * (files_max + 1) + long_term_bytes + long_term_bytes / KL_AUDIT_COPIES_PART;
+}

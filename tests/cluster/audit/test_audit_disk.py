@@ -1,0 +1,109 @@
+"""test_audit_disk.py KLUISD KLUIS: tests that no value leaves without a record when the audit logs' disks fill.
+
+The test mounts small file systems, so it skips itself if it cannot have a mount namespace.
+"""
+import contextlib
+import json
+import os
+import sys
+from pathlib import Path
+
+from test_audit_search import NODES, Audited, column, until
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from access.test_containment import enter_mount_namespace  # noqa: E402
+from three_nodes import run  # noqa: E402
+
+DISK_BYTES = 2 << 20
+NAMES = [f"s{i}" for i in range(20)]
+
+
+class SmallAuditDisks(Audited):
+    def configuration(self, n, token_sha256):
+        os.mkdir(f"audit-{n}")
+        run("mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", "tmpfs", f"audit-{n}")
+        setting = f"[this]\naudit_file = audit-{n}/audit.log\n"
+        return super().configuration(n, token_sha256).replace("[this]\n", setting)
+
+    def __exit__(self, *failure):
+        for n in NODES:
+            run("umount", "--lazy", f"audit-{n}")
+        super().__exit__(*failure)
+
+    def leader(self):
+        return self.kluis("cluster status")["groups"][1]["leaderId"]
+
+    def withholds(self, n):
+        return self.kluis(f"cluster status --node {self.endpoint(n)} --query counters.audit_fails") == 1
+
+
+def fill(n):
+    with contextlib.suppress(OSError):
+        Path(f"audit-{n}/filler").write_bytes(bytes(DISK_BYTES))
+
+
+def spend_reserve(c, n):
+    """Writes secrets, because no summary replaces their records."""
+    https = c.vault("team", n)
+    for _ in range(100):
+        if c.withholds(n):
+            return
+        for _ in range(5):
+            https.ask("PUT", "/secrets/busy", {"value": "v"})
+    raise AssertionError(f"n{n} still returns values")
+
+
+def logs_fit_the_disk(c):
+    https = c.vault("team", 1)
+    for name in NAMES:
+        https.ask("PUT", f"/secrets/{name}", {"value": "v"})
+    for _ in range(700):
+        https.ask("GET", "/secrets/s0")
+    assert 0 < Path("audit-1/audit.log.1").stat().st_size < DISK_BYTES / 9
+
+
+def reads_use_the_reserve(c):
+    https = c.vault("team", 1)
+    https.headers["Authorization"] = f"Bearer {c.access_token(c.owner, 1)}"
+    fill(1)
+    for name in NAMES:
+        https.ask("GET", f"/secrets/{name}")
+    found = json.loads(c.try_search("--principal owner --operation SecretGet").stdout)
+    assert sorted(column(found, "object")) == sorted(NAMES) and set(column(found, "node")) == {"n1"}
+
+
+def a_node_without_space_hands_over(c):
+    spend_reserve(c, 1)
+    assert "returns no values" in c.problem("audit_withholding")
+    until("another leader", lambda: c.leader() not in (0, 1))
+    assert c.vault("team", 1).ask("GET", "/secrets/s1")["value"] == "v"
+
+
+def purges_outlast_reads(c):
+    for _ in NODES[1:]:
+        n = until("a leader with space", lambda: (leader := c.leader()) and not c.withholds(leader) and leader)
+        fill(n)
+        spend_reserve(c, n)
+    refused = c.attempt("secret show --vault-name team --name s1 --timeout 1")
+    assert "returns no values" in refused.stderr and not refused.stdout, refused
+    for name in NAMES[:3]:
+        c.kluis(f"secret delete --vault-name team --name {name}")
+        c.kluis(f"secret purge --vault-name team --name {name}")
+    for n in NODES:
+        os.remove(f"audit-{n}/filler")
+    c.kluis("secret show --vault-name team --name s5")
+    until("the problem to end", lambda: not c.problem("audit_withholding"))
+    assert len(c.search("--operation SecretPurge --result OK")) == 3
+
+
+def main():
+    enter_mount_namespace()
+    with SmallAuditDisks(*sys.argv[1:3]) as cluster:
+        cluster.prepare()
+        cluster.lead(1)
+        for step in logs_fit_the_disk, reads_use_the_reserve, a_node_without_space_hands_over, purges_outlast_reads:
+            step(cluster)
+
+
+if __name__ == "__main__":
+    main()
