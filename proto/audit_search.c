@@ -2,6 +2,7 @@
 #include "proto/audit_search.h"
 
 #include "common/hash.h"
+#include "common/limits.h"
 
 #include "common/limits.h"
 #include "common/names.h"
@@ -228,6 +229,26 @@ static bool comes_first(const struct kl_audit_cursor *a, const struct kl_audit_c
     return order > 0 || (order == 0 && is_at_copy(b) && !is_at_copy(a));
 }
 
+/* Returns the cursor that is about to reach the original of cursor i's copy, or else i. A line
+ * that is out of time order, such as a total of refused calls, can hold the original back. */
+static size_t prefer_original(const struct kl_audit_cursor *cursors, size_t n, size_t i)
+{
+    enum { LOOKAHEAD = 2 * KL_AUDIT_HOSTS_MAX };
+    const uint64_t change = cursors[i].page->records[cursors[i].taken]->change;
+
+    for (size_t k = 0; k < n; k++) {
+        const struct kl_audit_cursor *c = &cursors[k];
+
+        for (size_t at = c->taken;
+             c->page != NULL && at < c->page->n_records && at < c->taken + LOOKAHEAD; at++) {
+            if (c->page->records[at]->change == change && c->page->records[at]->copied_from == 0) {
+                return k;
+            }
+        }
+    }
+    return i;
+}
+
 size_t kl_audit_newest(const struct kl_audit_query *q, struct kl_audit_cursor *cursors, size_t n)
 {
     size_t best = n;
@@ -244,7 +265,7 @@ size_t kl_audit_newest(const struct kl_audit_query *q, struct kl_audit_cursor *c
             best = i;
         }
     }
-    return best;
+    return best != n && is_at_copy(&cursors[best]) ? prefer_original(cursors, n, best) : best;
 }
 
 bool kl_audit_is_new(const struct kl_audit_shown *shown, const Kluis__V1__AuditRecord *r)

@@ -36,7 +36,7 @@ groups:
       - alert: KluisProblem
         expr: >-
           kluis_problem{level!="critical",
-          kind!~"disk_full|audit_losing|audit_withholding|peer_disconnected|certificate_expiring|backups_failing|lifetime_actions_failing|issuer_keys_stale|purges_held|replica_outvoted|replicas_disputed|table_damaged|restart_unsafe|seal_file_stale"} == 1
+          kind!~"disk_full|audit_losing|peer_disconnected|certificate_expiring|backups_failing|lifetime_actions_failing|issuer_keys_stale|purges_held|replica_outvoted|replicas_disputed|table_damaged|restart_unsafe|seal_file_stale"} == 1
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -261,9 +261,9 @@ static bool write_kept(struct kl_audit *a)
     return true;
 }
 
-/* Writes whole lines to every sink; call it as the writer. With no lines it only
- * reports lost records and reopens the file if necessary. With `must_last`, lines that no sink
- * accepts are kept instead of lost. */
+/* Writes whole lines to every sink; call it as the writer. With no lines it only reports lost
+ * records and reopens the file if necessary. With `must_last`, lines that no sink accepts are kept
+ * instead of lost. */
 static void write_lines(struct kl_audit *a, const char *lines, size_t n, size_t records,
                         bool must_last)
 {
@@ -349,7 +349,8 @@ static void wait_for_work(struct kl_audit *a)
     if (a->linger_until_ms != 0 && (due_ms < 0 || due_ms > 5 * LINGER_MS)) {
         due_ms = 5 * LINGER_MS;
     }
-    if ((a->owing || a->writer.keeps || a->spent || kl_long_term_should_retry(a->long_term)) &&
+    if ((a->owing || a->writer.keeps || a->spent || a->repeats.on_reserve ||
+         kl_long_term_should_retry(a->long_term)) &&
         (due_ms < 0 || due_ms > KL_AUDIT_AGAIN_MS)) {
         due_ms = KL_AUDIT_AGAIN_MS;
     }
@@ -825,7 +826,7 @@ static bool write_summaries(struct kl_audit *a, struct kl_audit_search *s)
     kl_writer_leave(&a->writer);
     if (!atomic_load(&a->summarizes_reads)) {
         write_repeats(a);
-    } else if (repeats_due_ms(a) >= 0) {
+    } else if (a->repeats.has_calls) {
         kl_audit_add_gap(s, KL_GAP_SUMMARIZED, since_ms, 0);
         s->gaps[KL_GAP_SUMMARIZED].reason = (char *)(uintptr_t)pending;
     }

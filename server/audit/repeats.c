@@ -233,6 +233,7 @@ bool kl_repeats_add(struct kl_repeats *r, const struct kl_audit_record *record, 
     }
     if (sum != NULL) {
         sum_add(sum, record, host);
+        r->has_calls = true;
     }
     (void)pthread_mutex_unlock(&r->lock);
     return sum == NULL;
@@ -304,6 +305,7 @@ bool kl_repeats_take(struct kl_repeats *r, void (*emit)(void *arg, struct kl_aud
     }
     began = r->pending;
     r->pending = false;
+    r->has_calls = false;
     kl_free(r->uses);
     r->uses = NULL;
     r->uses_n = 0;

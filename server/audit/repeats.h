@@ -42,9 +42,10 @@ struct kl_repeater {
 /* To initialize it, zero it and initialize the lock. Take all summaries before discarding it. */
 struct kl_repeats {
     pthread_mutex_t lock;
-    bool pending;      /* Some principal has a summary. */
-    uint64_t began_ms; /* Monotonic time at which `pending` was set. */
-    uint64_t *uses;    /* A hash set of this interval's first uses, or NULL. */
+    bool pending;          /* Some principal has a summary. */
+    atomic_bool has_calls; /* Some summary counts a call. */
+    uint64_t began_ms;     /* Monotonic time at which `pending` was set. */
+    uint64_t *uses;        /* A hash set of this interval's first uses, or NULL. */
     size_t uses_n;
     atomic_bool on_reserve; /* The log uses its reserve of disk space, so no allowance applies. */
     /* While this is set, the reserve is spent. First uses that disclose nothing are then summarized

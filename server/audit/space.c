@@ -17,7 +17,8 @@ enum {
     /* A store on a full disk releases space for purges and revocations. No reserve takes this much
      * of it. */
     STORE_BYTES = KL_STORE_BALLAST / 3 * 2,
-    OWN_DISK_PERCENT = 75, /* The logs' part of a file system that does not have the stores. */
+    NODE_BYTES = 256 << 20, /* An empty node needs about this much for Raft logs and ballast. */
+    OWN_DISK_PERCENT = 75,  /* The logs' part of a file system that does not have the stores. */
     FILE_BYTES_MIN = 4 * KL_AUDIT_LINE_MAX,
 };
 
@@ -92,8 +93,9 @@ void kl_audit_reserve_update(struct kl_audit_reserve *r, struct kl_trail *t, siz
 static double fit(const char *dir, const char *data_dir, uint64_t wanted)
 {
     const uint64_t total = total_of(dir);
-    const uint64_t part =
-        is_same_disk(dir, data_dir) ? total / KL_AUDIT_DISK_PART : total / 100 * OWN_DISK_PERCENT;
+    const uint64_t part = is_same_disk(dir, data_dir)
+                              ? (total - least(total / 2, NODE_BYTES)) / KL_AUDIT_DISK_PART
+                              : total / 100 * OWN_DISK_PERCENT;
 
     return wanted <= part ? 1 : (double)part / (double)wanted;
 }

@@ -37,7 +37,7 @@ BEGIN {
     ban("printf|fprintf|vprintf|vfprintf|puts|fputs|putchar|fputc|perror|dprintf|vdprintf|warn|warnx",
         product, "^server/(main|node/(dev|reload|checks/command)|recover/(arguments|recover|restore|restore_source|restore_warnings)|runtime/log|setup/make_cluster)\\.c$|^client/(cli|examples)/",
         "libraries do not talk: return a status")
-    ban("syslog|kl_log", product, "^server/(gateway|http|node|peers|raft|rpc|runtime)/|^server/(main|audit/(trail|streams|long_term))\\.c$",
+    ban("syslog|kl_log", product, "^server/(gateway|http|node|peers|raft|rpc|runtime)/|^server/(main|audit/(audit|space|trail|streams|long_term))\\.c$",
         "only the node, gateway, http, peers, raft, rpc and the audit trail log")
     ban("exit|_exit|_Exit|quick_exit|abort|err|errx|raise", product,
         "^server/node/|^server/(raft/host_uv|recover/restore_source)\\.c$|^client/(cli|examples)/", "a library never ends the process: return a status")

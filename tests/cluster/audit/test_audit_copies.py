@@ -54,10 +54,15 @@ def records_outlive_their_node(c):
                 if r["status"] in ("OK", "NOT_ALLOWED") and (r["principal"] or r["vault"] == "brief")]
 
     path = path_of("operation eq 'SecretDelete,SecretPurge' and status eq 'OK' and principal eq 'owner'")
+    unknown = c.vault("team", 1)
+    unknown.headers["Authorization"] = "Bearer wrong"
+    listed = c.vault("team", 2).list(path)
+    for _ in range(2):  # The total of these calls is out of time order.
+        assert unknown.send("GET", "/secrets/s1")[0] == 401
+    c.kluis("vault update --name team --tags stage=later")
     before = changes()
     assert set(column(before, "operation")) == set(CHANGES), set(column(before, "operation"))
     assert not (copies := [r for r in before if "copied_from" in r["details"]]), copies
-    listed = c.vault("team", 2).list(path)
     assert len(listed) == BURST + 1
     c.kill(1)
     c.await_search()

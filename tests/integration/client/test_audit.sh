@@ -121,15 +121,16 @@ rm trail/*
 start
 dd if=/dev/zero of=trail/ballast bs=4k 2>/dev/null || true
 for _ in $(seq 100); do
-    kluis secret show --vault-name team -n db -o none || fail "refused although records may be lost"
+    kluis secret set --vault-name team -n db --value fourth -o none # No summary replaces its record.
     [ "$(counter audit_fails)" = 0 ] || break
 done
+kluis secret show --vault-name team -n db -o none || fail "refused although records may be lost"
 kluis cluster status --query health -o tsv >said
 grep -q 'audit log cannot be written, so audit records are lost' said || fail "the status does not show the loss: $(cat said)"
 get /metrics | grep '^kluis_problem{kind="audit_losing".* 1$' >/dev/null || fail "the metric does not show the loss"
 get /readyz -f >/dev/null || fail "not ready although calls are served"
 kluis health -o none || fail "not healthy although calls are served"
 rm trail/ballast
-kluis secret show --vault-name team -n db -o none
+kluis secret set --vault-name team -n db --value fifth -o none
 get /metrics | grep '^kluis_problem{kind="audit_losing".* 0$' >/dev/null || fail "the loss is reported although there is room again"
 stop -TERM
