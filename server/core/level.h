@@ -48,6 +48,11 @@
  *          events for disabling and enabling a version;
  *          the removed credentials and token revocations of principals
  *      19  password hashes with PBKDF2 (server/auth/credentials.c)
+ *      20  the ETags of vaults and field if_match; conditions of ObjectUpdate and ObjectPolicy;
+ *          vaults that a restore creates, and the narrowed access of VaultSwap; signing requests in
+ *          VaultStage; removed signing requests stay recoverable (apply/pending.h); fields
+ *          key_fingerprint of ObjectSet, same_key_events of ItemsChange and audit of Command;
+ *          fields controls_addresses and generation of trusted issuers
  *
  * A level 1 release refuses an unknown command and continues, so its log must never contain one.
  * From level 2 on, an unknown command stops the node. The entry that raises a log to level 2 also
