@@ -36,6 +36,7 @@ struct page {
     const Kluis__Store__VaultRecord *vault; /* The vault of a List call; NULL for Search. */
     uint64_t created_ms;                    /* When the vault was created, by this node's clock. */
     bool time_lags; /* The cluster time is behind that clock, so created_ms may be too late. */
+    bool with_copies;
     struct kl_audit_place copies_place;
     bool undecided; /* A matching record was left out only because of such a created_ms. */
 };
@@ -212,7 +213,7 @@ static bool add_record(void *arg, const struct kl_audit_found *found)
     to->app_id = kl_arena_text(p->arena, from->app_id);
     to->vault_id = kl_arena_text(p->arena, from->vault_id);
     to->details = kl_arena_text(p->arena, from->details);
-    to->change = from->change;
+    to->change = p->with_copies ? from->change : 0;
     to->copied_from = from->copied_from;
     if (p->vault == NULL) {
         to->vault = kl_arena_text(p->arena, relation != UNRELATED ? from->vault : "");
@@ -505,13 +506,12 @@ static void merge_pages(struct page *p, struct kl_audit_cursor cursors[2])
 
 static enum kl_status fill_page(struct kl_call *call, struct page *p)
 {
-    const Kluis__V1__AuditListRequest *req = (const void *)call->request;
     Kluis__V1__AuditListResponse *r = p->r;
     Kluis__V1__AuditListResponse own, copies = KLUIS__V1__AUDIT_LIST_RESPONSE__INIT;
     struct kl_audit_cursor cursors[2] = {{.page = &own}, {.page = &copies}};
     enum kl_status st = read_page(call, p);
 
-    if (st != KL_OK || !req->with_copies || r->no_file) {
+    if (st != KL_OK || !p->with_copies || r->no_file) {
         return st;
     }
     /* A gap in the copies is none in the result, because they only repeat other records. */
@@ -565,6 +565,7 @@ static enum kl_status begin_page(struct kl_call *call, const Kluis__Store__Vault
         .r = kl_response(call),
         .caller = call->who == NULL ? call->principal->name : call->who->name,
         .vault = vault,
+        .with_copies = req->with_copies,
         .search = {.query = &p->query, .bytes_max = READ_MAX, .see = add_record, .arg = p},
     };
     if (p->r == NULL) {
