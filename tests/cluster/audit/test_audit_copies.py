@@ -1,5 +1,6 @@
 """test_audit_copies.py KLUISD KLUIS: tests that the record of a change survives the node that served the call."""
 import contextlib
+import json
 import signal
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -76,24 +77,35 @@ def records_outlive_their_node(c):
 
 def kill_leader_during(c, name, method, path, body=None):
     """Kills n1 when it has sent a change to the other nodes, but has not heard their answer."""
-    def logged():
-        return sum(file.read_bytes().count(name.encode()) for file in Path("data-1/g1/log").iterdir())
+    def logged(n):
+        count = 0
+        for file in Path(f"data-{n}/g1/log").iterdir():
+            with contextlib.suppress(FileNotFoundError):
+                count += file.read_bytes().count(name.encode())
+        return count
+
+    def has_other_leader():
+        status = c.attempt(f"cluster status -o json --node {c.endpoint(2)} --timeout 1").stdout
+        return any(group["leaderId"] in NODES[1:] for group in json.loads(status or "{}").get("groups", ()))
 
     def send():
         with contextlib.suppress(OSError):
             https.send(method, path, body)
 
     c.lead(1)
-    https, before = c.as_owner("team", 1), logged()
+    https, before = c.as_owner("team", 1), logged(1)
     followers = [c.processes[n] for n in NODES[1:]]
     for follower in followers:
         follower.send_signal(signal.SIGSTOP)
     with ThreadPoolExecutor() as pool:
         sent = pool.submit(send)
-        until("the proposal", lambda: logged() > before or sent.done())
-        c.kill(1)
+        until("the proposal", lambda: logged(1) > before or sent.done())
+        # A kill would reset the connections, and discard the messages that the others have not read.
+        c.processes[1].send_signal(signal.SIGSTOP)
         for follower in followers:
             follower.send_signal(signal.SIGCONT)
+        until("the others to read them", lambda: logged(2) > before or has_other_leader())
+        c.kill(1)
     c.await_search()
 
 
