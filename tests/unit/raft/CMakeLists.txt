@@ -1,4 +1,4 @@
-kluis_fixture(raft_lab lab.c lab_disk.c LINK kl_raft)
+kluis_fixture(raft_lab lab.c lab_commands.c lab_disk.c LINK kl_raft)
 
 kluis_unit(test_raft_checksum test_checksum.c LINK kl_raft)
 kluis_unit(test_raft_gate test_gate.c LINK kl_raft)
