@@ -298,6 +298,10 @@ enum kl_status kl_layout_env(const struct kl_layout *l, struct kl_buf *out)
         }
     }
     st = st == KL_OK ? put_path(l, "'\nexport KLUIS_CA_FILE=", "/ca/ca.crt\n", out) : st;
+    if (st == KL_OK && l->temporary) {
+        /* The token must not yield to the user's login, which is for the real cluster. */
+        return put_path(l, "export KLUIS_TOKEN_FILE=", "/operator.token\n", out);
+    }
     /* client/lib/settings.c explains the "/./". */
     st = st == KL_OK
              ? put_path(l,
