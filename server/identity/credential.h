@@ -9,7 +9,8 @@
  *
  * A trusted issuer has a generation, which rises when a change of its settings stops accepting tokens
  * that it accepted before. A token from a federated credential carries the generation that its login
- * saw, and ends with it.
+ * saw, and ends with it. Serials and generations both follow the cluster time, so a refresh token or
+ * a code carries only the higher of the two.
  *
  * A node without a leader may accept a credential that was revoked elsewhere. Every node therefore
  * accepts such a token only while its own replica still has the credential. Its claim "cred" is:

@@ -169,18 +169,22 @@ enum kl_status kl_device_read(const struct kl_login *l, const char *name,
                : st;
 }
 
-void kl_device_allow(const struct kl_metadata_entry *pending, const struct kl_session *session,
-                     struct kl_changes *changes)
+enum kl_status kl_device_allow(const struct kl_login *l, const struct kl_metadata_entry *pending,
+                               const struct kl_session *session, struct kl_changes *changes)
 {
     Kluis__Item__Assertion now = *(const Kluis__Item__Assertion *)pending->value;
     Kluis__Item__Device device = *now.device;
+    const enum kl_status st = kl_session_serial(l, session, &device.revocation_serial);
 
+    if (st != KL_OK) {
+        return st;
+    }
     device.principal_id = ((const Kluis__Item__Principal *)session->who.value)->id;
     device.credential_id = kl_pb_text(session->credential_id);
     device.groups = kl_pb_text(session->groups);
-    device.revocation_serial = kl_revocation_serial(session->who.value);
     now.device = &device;
     kl_changes_put(changes, KL_ITEM_ASSERTION, pending->record->name, pending->record, &now.base);
+    return KL_OK;
 }
 
 enum kl_status kl_device_take(const struct kl_login *l, const Kluis__Item__Ticket *ticket,

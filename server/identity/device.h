@@ -27,8 +27,10 @@ KL_MUST_USE enum kl_status kl_device_find(const struct kl_login *login, const ch
 KL_MUST_USE enum kl_status kl_device_read(const struct kl_login *login, const char *name,
                                           struct kl_metadata_entry *out);
 /* Approves a pending login, so that the program gets tokens for the session's user. */
-void kl_device_allow(const struct kl_metadata_entry *pending, const struct kl_session *session,
-                     struct kl_changes *changes);
+KL_MUST_USE enum kl_status kl_device_allow(const struct kl_login *login,
+                                           const struct kl_metadata_entry *pending,
+                                           const struct kl_session *session,
+                                           struct kl_changes *changes);
 /* Polls the device login that the ticket names. If it is pending or expired, session->device says
  * so. If it was approved, the function returns the ids of the user and the credential, and adds the
  * deletion of the login to `changes`. */

@@ -392,6 +392,19 @@ static enum kl_status check_foreign(const struct kl_login *l, const struct kl_pr
 
 /* ---- refresh tokens, authorization codes and device codes ---- */
 
+enum kl_status kl_session_serial(const struct kl_login *l, const struct kl_session *s,
+                                 uint64_t *out)
+{
+    const uint64_t serial = kl_revocation_serial(s->who.value);
+    const enum kl_status st =
+        kl_issuer_generation(l->view, l->arena, s->who.value, s->origin_id, out);
+
+    if (st == KL_OK && serial > *out) {
+        *out = serial;
+    }
+    return st;
+}
+
 /* Loads a ticket's principal and checks that it is still enabled and still has the password or the
  * federated credential that it logged in with. */
 static enum kl_status enter(const struct kl_login *l, const char *principal_id,
@@ -399,6 +412,7 @@ static enum kl_status enter(const struct kl_login *l, const char *principal_id,
 {
     const Kluis__Item__Principal *p;
     const Kluis__Item__Credential *c;
+    uint64_t generation = 0;
     enum kl_status st =
         kl_metadata_get(l->view, l->arena, KL_ITEM_PRINCIPAL, principal_id, &out->who);
 
@@ -415,9 +429,12 @@ static enum kl_status enter(const struct kl_login *l, const char *principal_id,
     st = st == KL_OK ? kl_sign_on_holds(l->view, l->arena, p, out->credential_id, out->origin_id,
                                         &out->signed_on)
                      : st;
+    if (st == KL_OK && out->signed_on) {
+        st = kl_issuer_generation(l->view, l->arena, p, out->origin_id, &generation);
+    }
     /* Unlike a password, a revoked federated credential can return with the same id. */
-    if (st == KL_OK &&
-        (!out->signed_on || kl_token_is_revoked(p, out->origin_id, out->revocation_serial))) {
+    if (st == KL_OK && (!out->signed_on || out->revocation_serial < generation ||
+                        kl_token_is_revoked(p, out->origin_id, out->revocation_serial))) {
         return refuse(why, why_len,
                       c == NULL ? "the user's credential or identity provider has changed since "
                                   "the last login: log in again"
@@ -645,7 +662,9 @@ static enum kl_status write_ticket(const struct kl_login *l, enum kl_ticket_use 
     t->principal_id = ((const Kluis__Item__Principal *)s->who.value)->id;
     t->credential_id = kl_pb_text(s->credential_id);
     t->groups = kl_pb_text(s->groups);
-    t->revocation_serial = kl_revocation_serial(s->who.value);
+    if (st == KL_OK) {
+        st = kl_session_serial(l, s, &t->revocation_serial);
+    }
     st = st == KL_OK ? kl_ticket_write(key, use, t, out) : st;
     kl_wipe(key, sizeof key);
     return st;

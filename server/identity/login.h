@@ -121,4 +121,8 @@ KL_MUST_USE enum kl_status kl_login_code(const struct kl_login *login,
                                          const struct kl_code_for *what, struct kl_changes *changes,
                                          struct kl_buf *out);
 
+/* Reads the serial for a ticket or a device login of this session; see credential.h. */
+KL_MUST_USE enum kl_status kl_session_serial(const struct kl_login *login,
+                                             const struct kl_session *session, uint64_t *out);
+
 #endif

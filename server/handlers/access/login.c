@@ -525,7 +525,7 @@ static enum kl_status authorize(struct kl_call *call, const Kluis__V1__Authorize
 
         st = kl_login_not_waiting(call, kl_device_find(&l, req->user_code, &pending));
         if (st == KL_OK) {
-            kl_device_allow(&pending, &session, changes);
+            st = kl_device_allow(&l, &pending, &session, changes);
         }
     }
     return st == KL_OK ? kl_login_finish(call, changes, plan) : st;

@@ -419,7 +419,7 @@ static enum kl_status grant(struct kl_call *call, const struct kl_login *l,
     }
     st = kl_login_not_waiting(call, kl_device_read(l, state->device, &pending));
     if (st == KL_OK) {
-        kl_device_allow(&pending, session, changes);
+        st = kl_device_allow(l, &pending, session, changes);
     }
     return st;
 }

@@ -353,9 +353,18 @@ def test_an_issuer_may_control_its_addresses(b):
     trust("staff", "staff", "--audience", "vault", "--controls-addresses")
     assert federated(caller) == "paul"
     assert "has not verified it" in federated(caller | {"phone_number_verified": False})
-    assert name_of(b.log_in("staff", **account("nora", email_verified=None))) == "nora"
+    unverified = b.log_in("staff", **account("nora", email_verified=None))
+    assert name_of(unverified) == name_of(b.refresh(unverified)) == "nora"
     trust("staff", "staff", "--audience", "vault")
     assert "has not verified it" in federated(caller)
+    assert "has changed" in b.refresh(unverified).get("error_description", "")
+    assert name_of(b.refresh(b.log_in("staff", **account("nora")))) == "nora"
+    b.go("/common/oauth2/v2.0/devicecode", {"client_id": APP})
+    device = json.loads(b.text)
+    b.go("/device")
+    b.submit("/device", user_code=device["user_code"])
+    b.go(approve(b.submit("/device", user_code=device["user_code"], provider="staff"), **account("nora")))
+    assert name_of(b.token(grant_type="device_code", device_code=device["device_code"])) == "nora"
 
 
 def test_an_unverified_address_gives_no_name_and_no_group(b):
