@@ -375,11 +375,14 @@ static int change_own_password(struct kl_cli *cli, const char *password)
     message.current_password = kl_cli_pb(current);
     message.password = kl_cli_pb(password);
     st = kl_cli_rpc(cli, KL_RPC(Principals, ChangePassword), &message, NULL, 0, &response);
+    if (st != KLUIS_OK) {
+        return kl_cli_failed(cli, st);
+    }
     r = response;
-    if (st == KLUIS_OK && cli->settings.session != NULL) {
+    if (cli->settings.session != NULL) {
         log_in_again(cli, r->principal->name, password);
     }
-    return show(cli, st, response, r == NULL ? NULL : r->principal);
+    return show(cli, st, response, r->principal);
 }
 
 int kl_cli_principal_update(struct kl_cli *cli)
