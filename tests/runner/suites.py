@@ -64,7 +64,7 @@ FIXED_SEED = "1"
 SHARED_SLOWDOWN = 3
 
 # The feature levels of the earlier releases that each tier builds. No release ended at 6, 7, 8 or 9.
-LEVELS = {Tier.FULL: [1, 10, 15, 17, 19], Tier.SOAK: [1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 17, 18, 19]}
+LEVELS = {Tier.FULL: [1, 10, 15, 17, 19], Tier.SOAK: [1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 17, 18, 19, 20]}
 
 PRODUCT = ["proto/all", "common/all", "server/all", "client/all", "deploy/all"]
 # --full runs none of these programs, but checks that they can be built.
