@@ -16,7 +16,7 @@ import urllib.request
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "cluster"))
-from three_nodes import NODES, Cluster, free_ports, until  # noqa: E402
+from three_nodes import NODES, Cluster, free_ports, pause, until  # noqa: E402
 
 # A call waits for 50 s, so an event that arrives within this time has ended the wait.
 WOKEN_S = 35
@@ -112,7 +112,7 @@ def the_leader_is_killed(cluster, follower):
 def the_leader_freezes(cluster, follower):
     n = cluster.waiting_at()
     time.sleep(2)  # The client pings once after it has sent a call, and then only rarely.
-    cluster.processes[n].send_signal(signal.SIGSTOP)
+    pause(cluster.processes[n])
     follower.sees_a_change(dict(cluster.env, KLUIS_ENDPOINT=",".join(cluster.endpoint(i) for i in NODES if i != n)))
     cluster.processes[n].send_signal(signal.SIGCONT)
     until("the thawed node to end the call", lambda: not cluster.metric(n, "kluis_event_waits"))

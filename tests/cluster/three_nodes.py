@@ -5,6 +5,7 @@ import functools
 import http.client
 import json
 import os
+import signal
 import socket
 import ssl
 import subprocess
@@ -39,6 +40,13 @@ def run(*words, env=None):
     done = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True, env=env)
     assert done.returncode == 0, f"{' '.join(words)[:200]}: {done.stderr[:1000]}"
     return done.stdout
+
+
+def pause(process):
+    """Returns when all threads have stopped. After the signal, they run until one of them has handled it."""
+    process.send_signal(signal.SIGSTOP)
+    if process.returncode is None:
+        os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
 
 def base64url(data):

@@ -6,7 +6,8 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from test_audit_search import NODES, Audited, column, path_of, until
+from test_audit_search import NODES, Audited, column, path_of
+from three_nodes import pause, until
 
 CHANGES = ["SecretDelete", "SecretPurge", "VaultPatch", "RoleAssignmentSet"]
 BURST = 120  # These deletions need several pages over HTTPS.
@@ -93,15 +94,16 @@ def kill_leader_during(c, name, method, path, body=None):
             https.send(method, path, body)
 
     c.lead(1)
+    until("all logs to have the earlier changes", lambda: len({logged(n) for n in NODES}) == 1)
     https, before = c.as_owner("team", 1), logged(1)
     followers = [c.processes[n] for n in NODES[1:]]
     for follower in followers:
-        follower.send_signal(signal.SIGSTOP)
+        pause(follower)
     with ThreadPoolExecutor() as pool:
         sent = pool.submit(send)
         until("the proposal", lambda: logged(1) > before or sent.done())
         # A kill would reset the connections, and discard the messages that the others have not read.
-        c.processes[1].send_signal(signal.SIGSTOP)
+        pause(c.processes[1])
         for follower in followers:
             follower.send_signal(signal.SIGCONT)
         until("the others to read them", lambda: logged(2) > before or has_other_leader())

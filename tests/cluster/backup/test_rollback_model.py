@@ -19,7 +19,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from resources.test_neighbours import Application, Steady  # noqa: E402
-from three_nodes import PATIENCE_S, until  # noqa: E402
+from three_nodes import PATIENCE_S, pause, until  # noqa: E402
 
 OBJECTS = [f"secrets/s{i}" for i in range(150)] + [f"{kind}/{kind}{i}" for kind in ("keys", "certificates")
                                                    for i in range(8)]
@@ -181,7 +181,7 @@ class Vault:
         while not written:
             assert time.monotonic() < end, "the rollback writes nothing"
             time.sleep(0.002)
-            command.send_signal(signal.SIGSTOP)
+            pause(command)
             for path in watched:
                 status, bundle = self.https.send("GET", f"/{path}")
                 written |= status == 200 and version_of(bundle) != self.model[path].versions[-1].id

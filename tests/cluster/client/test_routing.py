@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from three_nodes import Cluster, until  # noqa: E402
+from three_nodes import Cluster, pause, until  # noqa: E402
 
 
 def https_leaves_paused_leader(cluster):
@@ -18,7 +18,7 @@ def https_leaves_paused_leader(cluster):
         cluster.lead(1)
         assert vault.ask("GET", "/secrets/db")["value"] == "x"
         start = len(log.read_text())
-        cluster.processes[1].send_signal(signal.SIGSTOP)
+        pause(cluster.processes[1])
         assert vault.ask("GET", "/secrets/db")["value"] == "x"
         closed = "connection to a node closed node=1" in log.read_text()[start:]
         cluster.processes[1].send_signal(signal.SIGCONT)

@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-from three_nodes import NODES, STEADY_LEADER, Cluster, Link, until  # noqa: E402
+from three_nodes import NODES, STEADY_LEADER, Cluster, Link, pause, until  # noqa: E402
 
 ASYNC, BLOCKING, LIGHT, GET = "ablg"
 
@@ -110,7 +110,7 @@ def finds_a_new_leader(cluster, service):
 
 
 def leaves_a_paused_follower(cluster, service):
-    service.round(BLOCKING, lambda: cluster.processes[3].send_signal(signal.SIGSTOP))
+    service.round(BLOCKING, lambda: pause(cluster.processes[3]))
     service.settles_on(1, 2)
     cluster.processes[3].send_signal(signal.SIGCONT)
     service.settles_on(1, 2, 3)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from clocks.simulated_time import DAY, HOUR, ShiftedCluster, preload  # noqa: E402
-from three_nodes import NODES, until  # noqa: E402
+from three_nodes import NODES, pause, until  # noqa: E402
 
 SCHEDULER_S = 1.5  # A leader looks for due purges once a second.
 
@@ -61,7 +61,7 @@ class Deletions(ShiftedCluster):
             self.start(n)
         for n in NODES[1:]:
             until(f"node {n} to choose a time", lambda: self.clock(n).get("timeMs"))
-        self.processes[2].send_signal(signal.SIGSTOP)  # Node 3 then connects before node 1 has a time.
+        pause(self.processes[2])  # Node 3 then connects before node 1 has a time.
         self.start(1)
         time.sleep(2)
         self.processes[2].send_signal(signal.SIGCONT)

@@ -668,8 +668,11 @@ int cluster_cli(struct cluster *c, const char *const *words, char *out, size_t o
 
 void cluster_signal(struct cluster *c, unsigned node, int signal_number)
 {
-    if (c->nodes[node].pid != 0) {
-        (void)kill(c->nodes[node].pid, signal_number);
+    const pid_t pid = c->nodes[node].pid;
+    siginfo_t info;
+
+    if (pid != 0 && kill(pid, signal_number) == 0 && signal_number == SIGSTOP) {
+        (void)waitid(P_PID, (id_t)pid, &info, WSTOPPED | WEXITED | WNOWAIT);
     }
 }
 

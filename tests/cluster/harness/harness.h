@@ -104,6 +104,7 @@ void cluster_set_clock(struct cluster *c, unsigned node, const char *off);
 /* Runs the kluis command against all nodes and returns its exit code. Its stdout and stderr go to
  * `out`, truncated to out_len - 1 bytes. */
 int cluster_cli(struct cluster *c, const char *const *words, char *out, size_t out_len);
+/* With SIGSTOP, it returns when all threads have stopped, unless the node is in a container. */
 void cluster_signal(struct cluster *c, unsigned node, int signal_number);
 /* Waits for the node to exit and returns its exit code, or 128 + the signal. After timeout_ms,
  * kills it and returns -1. */

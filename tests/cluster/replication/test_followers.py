@@ -12,7 +12,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 import softhsm  # noqa: E402
-from three_nodes import NODES, STEADY_LEADER, Cluster, base64url, free_ports, until  # noqa: E402
+from three_nodes import NODES, STEADY_LEADER, Cluster, base64url, free_ports, pause, until  # noqa: E402
 
 DIGEST = bytes(range(32))
 QUORUM = 1
@@ -170,14 +170,14 @@ def check_pauses(c):
     c.vault("app", 1).ask("POST", "/keys/rsa/create", {"kty": "RSA"})
     https = c.as_service(3)
     assert sign(https)[0] == 200
-    c.processes[3].send_signal(signal.SIGSTOP)
+    pause(c.processes[3])
     c.vault("app", 1).ask("PATCH", "/keys/rsa", {"attributes": {"enabled": False}})
     c.processes[3].send_signal(signal.SIGCONT)
     assert sign(https)[0] == 403
     c.vault("app", 1).ask("PATCH", "/keys/rsa", {"attributes": {"enabled": True}})
 
     for n in 1, 3:
-        c.processes[n].send_signal(signal.SIGSTOP)
+        pause(c.processes[n])
     status = c.rpc(2)["status"]
     for n in 1, 3:
         c.processes[n].send_signal(signal.SIGCONT)

@@ -3,7 +3,6 @@
 Usage: test_disasters.py KLUISD KLUIS [CASE...]
 """
 import json
-import os
 import shutil
 import signal
 import subprocess
@@ -13,7 +12,7 @@ from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from three_nodes import NODES, SUBSCRIPTION, Cluster, Link, until  # noqa: E402
+from three_nodes import NODES, SUBSCRIPTION, Cluster, Link, pause, until  # noqa: E402
 
 PROGRAMS = [Path(path).resolve() for path in sys.argv[1:3]]  # Each case changes the current directory.
 NOT_FOUND, CONFLICT, DENIED = 3, 4, 5
@@ -241,8 +240,7 @@ def move_until_switch(c, vault, location, source, target):
 
     def stage_after_turns():
         for paused, running in (source, target), (target, source):
-            paused.send_signal(signal.SIGSTOP)
-            os.waitid(os.P_PID, paused.pid, os.WSTOPPED | os.WNOWAIT)
+            pause(paused)
             running.send_signal(signal.SIGCONT)
             time.sleep(0.1)
         # On a busy machine, the commands of stage() keep the target paused until the source's calls to it time out.
@@ -253,7 +251,7 @@ def move_until_switch(c, vault, location, source, target):
         return None if reached == "copying" else reached
 
     for _ in range(5):
-        target.send_signal(signal.SIGSTOP)
+        pause(target)
         with c.background(f"vault move --name {vault} --location {location} --no-wait") as start:
             reached = until("the switch", stage_after_turns)
             start.kill()
