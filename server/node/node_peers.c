@@ -380,7 +380,6 @@ enum kl_status kl_node_open_rounds(struct kl_node *node)
     struct kl_rounds_options o = {
         .node_id = node->view.node_id,
         .clock = &kl_real_clock,
-        .view_lease_us = KL_VIEW_LEASE_US,
         .ctx = node,
         .send = send_round,
         .vouches = vouches,

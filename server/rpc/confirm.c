@@ -7,8 +7,10 @@
  * round, before the handler runs. If the metadata replica has changed meanwhile, the caller is
  * checked again.
  *
- * A quick write is planned without a round, because its commit proves the same. If its plan turns
- * out to be anything but a proposal, that plan is discarded and the write waits like a read.
+ * A quick write that depends only on its own group is planned without a round, because its commit
+ * proves the same. If its plan turns out to be anything but a proposal, that plan is discarded and
+ * the write waits like a read. A commit in a vault's group proves nothing about the metadata replica,
+ * even with the same voters: a node that was paused during a withdrawal can be elected afterwards.
  *
  * Stale reads and emergency reads need no proof. With read_leases, only quorum reads do.
  */
@@ -71,33 +73,32 @@ static unsigned missing_proofs(const struct kl_work *w, const struct kl_group *g
     return missing;
 }
 
-static bool commit_may_prove(const struct kl_work *w, struct kl_group *group, unsigned missing)
+static bool commit_may_prove(const struct kl_work *w, const struct kl_group *group,
+                             unsigned missing)
 {
     return w->call.route->method->effect != KL_EFFECT_READS && w->call.slot == KL_SLOT_NONE &&
            w->head.consistency != KLUIS__V1__CONSISTENCY__QUORUM && !w->attempt.proofs.waited &&
-           ((missing & KL_PROVE_METADATA) == 0 || kl_group_commit_proves_metadata(group));
-}
-
-/* Returns KL_OK if the call may use old permissions as an emergency read, and KL_NOT_FOUND if it
- * should ask a majority. */
-static enum kl_status try_emergency(struct kl_work *w)
-{
-    enum kl_status st = KL_UNAVAILABLE;
-
-    if (kl_emergency_enter(w, 0, &st)) {
-        return KL_OK;
-    }
-    return w->emergency || w->emergency_offered ? st : KL_NOT_FOUND;
+           ((missing & KL_PROVE_METADATA) == 0 ||
+            (group == metadata_of(w) && kl_confirm_metadata_index(w) == w->checked_index));
 }
 
 enum kl_status kl_confirm_require(struct kl_work *w, struct kl_group *group)
 {
     struct kl_proofs *p = &w->attempt.proofs;
     const unsigned missing = missing_proofs(w, group);
-    const enum kl_status st = (missing & KL_PROVE_METADATA) != 0 ? try_emergency(w) : KL_NOT_FOUND;
 
-    if (missing == 0 || st != KL_NOT_FOUND) {
-        return missing == 0 ? KL_OK : st;
+    if (missing == 0) {
+        return KL_OK;
+    }
+    if ((missing & KL_PROVE_METADATA) != 0) {
+        enum kl_status refusal = KL_UNAVAILABLE;
+
+        if (kl_emergency_enter(w, 0, &refusal)) {
+            return KL_OK;
+        }
+        if (w->emergency || w->emergency_offered) {
+            return refusal;
+        }
     }
     p->group = group != NULL ? group : metadata_of(w);
     if (p->group == NULL) {

@@ -843,13 +843,13 @@ static void write_confirmed(struct kl_confirm *confirm, enum kl_status st)
     kl_free(job);
 }
 
-/* Starts a write, after a round if its commit would not prove the caller's permissions. */
+/* Starts a write, after a round if it needs permissions from the metadata group. */
 static void authorize_write(struct sim_replica *r, size_t op, uint64_t attempt)
 {
     struct read_job *job;
     enum kl_status st;
 
-    if (metadata_proof(r) == 0 || kl_group_commit_proves_metadata(r->group)) {
+    if (metadata_proof(r) == 0) {
         start_write(r, op, attempt);
         return;
     }

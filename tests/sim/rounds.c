@@ -41,7 +41,6 @@ void sim_rounds_start(struct sim_node *n)
         .node_id = n->id,
         .first_id = (uint64_t)n->incarnation << 32,
         .clock = &n->clock,
-        .view_lease_us = n->w->plan.view_lease_us,
         .ctx = n,
         .send = send,
         .vouches = vouches,

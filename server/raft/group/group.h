@@ -262,13 +262,6 @@ struct kl_confirm {
 /* Asks a majority for c->proofs. done may be called before this returns; on KL_EXHAUSTED it is not
  * called. [any] */
 KL_MUST_USE enum kl_status kl_group_confirm(struct kl_group *group, struct kl_confirm *c);
-/*
- * Returns true if a write needs no KL_PROVE_METADATA, because it could not commit if this node had
- * missed an acknowledged change of access. Such a change waits until the view lease of a silent node
- * has ended. That leaves the metadata group's voters time to replace this leader, provided that they
- * are also this group's voters and that enough of the lease remains. [any]
- */
-bool kl_group_commit_proves_metadata(struct kl_group *group);
 /* Begins a read after a successful confirmation. End it with kl_group_read_local_end(). [any] */
 KL_MUST_USE enum kl_status kl_group_read_confirmed(struct kl_group *group, struct kl_read *read);
 

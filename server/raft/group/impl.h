@@ -235,7 +235,7 @@ struct kl_read_index {
     struct kl_confirm *head, *last; /* the waiting reads, in order of arrival */
     uint64_t sent, answered;        /* numbers of the newest request and the newest answered one */
     uint64_t sent_us;
-    bool confirm;              /* a read that waits for the next request has KL_PROVE_LEADER */
+    uint64_t confirm;          /* first request that covers all reads with KL_PROVE_LEADER */
     uint64_t leader;           /* the node that the waiting reads depend on */
     uint64_t committed;        /* highest commit index that a leader has sent */
     uint64_t visible;          /* highest index that a leader is known to have applied */

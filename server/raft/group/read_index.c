@@ -112,7 +112,7 @@ static void take_arrivals(struct kl_read_index *r)
     for (; c != NULL; c = next_of(c)) {
         c->request = r->sent + 1;
         c->index = 0;
-        r->confirm |= (c->proofs & KL_PROVE_LEADER) != 0;
+        r->confirm = (c->proofs & KL_PROVE_LEADER) != 0 ? c->request : r->confirm;
         r->last = c;
     }
 }
@@ -194,8 +194,7 @@ static void send_request(struct kl_group *g, uint64_t now)
     r->sent_us = now;
     body.id = g->stamp_base + r->sent;
     body.commit = g->raft.commit_index;
-    body.confirm = r->confirm;
-    r->confirm = false;
+    body.confirm = r->confirm > r->answered; /* The answer also covers the earlier requests. */
     m.body_case = KLUIS__PEER__MESSAGE__BODY_READ_INDEX;
     m.read_index = &body;
     kl_group_send(g, r->leader, KL_LANE_CONTROL, &m);

@@ -47,7 +47,7 @@ struct kl_rounds {
     bool held;                      /* that round waits for kl_rounds_release() */
     struct kl_group *_Atomic timer; /* the group whose step sends that round, or NULL */
 
-    /* The newest round that went to all voters, and those that have answered it, in that order. */
+    /* The newest round that went to all voters, and those whose answers count, in that order. */
     struct {
         uint64_t round, sent_us;
         uint64_t nodes[KL_NODES_MAX];
@@ -406,28 +406,6 @@ void kl_rounds_release(struct kl_rounds *r)
     advance_and_unlock(r, 0, now);
 }
 
-bool kl_group_commit_proves_metadata(struct kl_group *g)
-{
-    struct kl_rounds *r = g->options.rounds;
-    const struct kl_round_facts *facts = &g->round.facts;
-    const uint64_t pause_us = 4 * kl_group_timeout_us(g);
-    struct kl_group *metadata;
-    bool proves;
-
-    (void)pthread_mutex_lock(&r->lock);
-    metadata = r->groups[0];
-    proves =
-        metadata == g || (metadata != NULL && metadata->round.facts.voters_n == facts->voters_n &&
-                          pause_us < r->options.view_lease_us &&
-                          kl_group_is_current(metadata, r->options.view_lease_us - pause_us));
-    for (size_t i = 0; proves && i < facts->voters_n; i++) {
-        proves = position(metadata->round.facts.voters, facts->voters_n, facts->voters[i]) <
-                 facts->voters_n;
-    }
-    (void)pthread_mutex_unlock(&r->lock);
-    return proves;
-}
-
 /* ---- receiving ---- */
 
 static bool vouches(const struct kl_rounds *r, uint64_t node, uint32_t group, uint64_t term)
@@ -461,12 +439,33 @@ static void answer(struct kl_rounds *r, uint64_t to, const Kluis__Peer__Round *q
     kl_rounds_send(r, &to, 1, KL_ROUND_FRAMES, &m.base);
 }
 
-static void note_answer(struct kl_group *g, uint64_t from, struct kl_round_answer answer)
+/* Returns false if a voter's answer can prove nothing, for example because its disk hangs and it
+ * has missed an election. */
+static bool note_answer(struct kl_group *g, uint64_t from, struct kl_round_answer answer)
 {
-    const size_t at = position(g->round.facts.voters, g->round.facts.voters_n, from);
+    const struct kl_round_facts *facts = &g->round.facts;
+    const size_t at = position(facts->voters, facts->voters_n, from);
 
-    if (at < g->round.facts.voters_n && answer.round > g->round.answers[at].round) {
+    if (at == facts->voters_n) {
+        return true;
+    }
+    if (answer.term != 0 && answer.round > g->round.answers[at].round) {
         g->round.answers[at] = answer;
+    }
+    return facts->ready ? answer.term == facts->term : answer.term != 0;
+}
+
+static void rank(struct kl_rounds *r, uint64_t node, uint64_t round, bool is_useful)
+{
+    const bool is_ranked =
+        position(r->fastest.nodes, r->fastest.nodes_n, node) < r->fastest.nodes_n;
+
+    if (is_ranked && !is_useful) {
+        r->fastest.nodes_n = 0;
+        r->wanted = true;
+    } else if (!is_ranked && is_useful && round == r->fastest.round &&
+               r->fastest.nodes_n < KL_NODES_MAX) {
+        r->fastest.nodes[r->fastest.nodes_n++] = node;
     }
 }
 
@@ -475,6 +474,7 @@ static void take_answers(struct kl_rounds *r, uint64_t from, const Kluis__Peer__
 {
     const uint64_t round = m->id - r->options.first_id;
     const uint64_t now = now_us(r);
+    bool is_useful = true;
 
     (void)pthread_mutex_lock(&r->lock);
     if (round > r->sent) {
@@ -482,15 +482,13 @@ static void take_answers(struct kl_rounds *r, uint64_t from, const Kluis__Peer__
         return;
     }
     for (size_t i = 0; i < m->n_groups; i++) {
-        if (m->terms[i] != 0 && r->groups[m->groups[i]] != NULL) {
-            note_answer(r->groups[m->groups[i]], from,
-                        (struct kl_round_answer){round, m->terms[i], m->metadata_index});
+        if (m->groups[i] < KL_GROUPS_MAX && r->groups[m->groups[i]] != NULL) {
+            is_useful &=
+                note_answer(r->groups[m->groups[i]], from,
+                            (struct kl_round_answer){round, m->terms[i], m->metadata_index});
         }
     }
-    if (round == r->fastest.round && r->fastest.nodes_n < KL_NODES_MAX &&
-        position(r->fastest.nodes, r->fastest.nodes_n, from) == r->fastest.nodes_n) {
-        r->fastest.nodes[r->fastest.nodes_n++] = from;
-    }
+    rank(r, from, round, is_useful);
     if (r->read_index.at_once && r->groups[0] != NULL) {
         r->read_index.at_once = !logs_end_by(r, r->groups[0], round, UINT64_MAX);
     }

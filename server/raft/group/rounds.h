@@ -32,7 +32,6 @@ struct kl_rounds_options {
     /* A random number, so that answers to an earlier process are ignored. */
     uint64_t first_id;
     const struct kl_clock *clock; /* Supplies the monotonic time of the groups. */
-    uint64_t view_lease_us;       /* See kl_group_commit_proves_metadata(). */
     void *ctx;
     /* Sends a packed kluis.peer.Round if `group` is KL_ROUND_FRAMES, and otherwise a
      * kluis.peer.Message of that group. Never blocks; dropping is allowed. Copies the bytes. */

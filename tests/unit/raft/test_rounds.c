@@ -72,17 +72,25 @@ static bool drop_raft_messages(struct lab *lab, unsigned from, unsigned to, enum
     return (*deaf >> from & 1) == (*deaf >> to & 1);
 }
 
+/* Stops the lab's clock for WAIT_MS of real time, so that no heartbeat or repeated round helps a
+ * call before then. Returns the time at which it stands. */
+static uint64_t stop_clock(struct lab *lab)
+{
+    lab->stopped_until_us = kl_clock_mono_us(&kl_real_clock) + WAIT_MS * UINT64_C(1000);
+    return lab_now_us(lab);
+}
+
 /* ---- leadership ---- */
 
 TEST(rounds, confirm_the_leader_without_a_heartbeat)
 {
     struct lab *lab = started(3);
-    const uint64_t began_us = lab_now_us(lab);
+    const uint64_t stopped_us = stop_clock(lab);
 
     for (unsigned i = 0; i < 20; i++) {
         CHECK_OK(prove(lab, 1, KL_PROVE_LEADER));
     }
-    CHECK(lab_now_us(lab) - began_us < 20u * LAB_TICK_MS * 1000 / 2);
+    CHECK_EQ(lab_now_us(lab), stopped_us);
     CHECK_STATUS(prove(lab, 2, KL_PROVE_LEADER), KL_NOT_LEADER);
     lab_free(lab);
 }
@@ -136,10 +144,12 @@ TEST(rounds, an_answer_covers_only_earlier_calls)
     struct lab *lab = started(3);
     struct asked first, second;
 
+    (void)stop_clock(lab);
     ask(lab, 1, KL_PROVE_LEADER, &first, WAIT_MS);
-    lab->rounds_to_deliver = 4; /* the two questions and their answers */
+    lab->rounds_to_deliver = 2; /* The questions are sent, and these are their answers. */
     ask(lab, 1, KL_PROVE_LEADER, &second, LAB_ELECTION_MS / 2);
     CHECK_OK(result_of(lab, &first));
+    lab->stopped_until_us = 0;
     CHECK_STATUS(result_of(lab, &second), KL_TIMEOUT);
     lab_free(lab);
 }
@@ -149,6 +159,7 @@ TEST(rounds, are_shared_by_waiting_calls)
     struct lab *lab = started(3);
     struct asked many[100];
 
+    (void)stop_clock(lab);
     lab->rounds_to_deliver = 8; /* one round for the first call, and one for all others */
     for (unsigned i = 0; i < 100; i++) {
         ask(lab, 1, KL_PROVE_LEADER | KL_PROVE_METADATA, &many[i], WAIT_MS);
@@ -176,27 +187,53 @@ TEST(rounds, wait_for_their_release)
     lab_free(lab);
 }
 
-/* A busy leader asks only one of the two followers, and that one may be the one that is gone. */
+/* Makes a leader so busy that it asks only the fastest majority. */
+static void prove_many(struct lab *lab, unsigned node)
+{
+    struct asked many[10];
+
+    for (unsigned i = 0; i < 10; i++) {
+        many[i] =
+            (struct asked){.c = {.proofs = KL_PROVE_LEADER, .releases = true, .done = answered}};
+        CHECK_OK(kl_group_confirm(lab->nodes[node].group, &many[i].c));
+    }
+    kl_rounds_release(lab->nodes[node].rounds);
+    for (unsigned i = 0; i < 10; i++) {
+        CHECK_OK(result_of(lab, &many[i]));
+    }
+}
+
 TEST(rounds, turn_to_other_voters_if_the_fastest_fails)
 {
     struct lab *lab = started(3);
-    struct asked many[10];
 
     for (unsigned gone = 2; gone <= 3; gone++) {
         CHECK_OK(prove(lab, 1, KL_PROVE_LEADER));
         lab_cut(lab, 1, gone, true);
-        for (unsigned i = 0; i < 10; i++) {
-            many[i] = (struct asked){
-                .c = {.proofs = KL_PROVE_LEADER, .releases = true, .done = answered}};
-            CHECK_OK(kl_group_confirm(lab->nodes[1].group, &many[i].c));
-        }
-        kl_rounds_release(lab->nodes[1].rounds);
-        for (unsigned i = 0; i < 10; i++) {
-            CHECK_OK(result_of(lab, &many[i]));
-        }
+        prove_many(lab, 1);
         lab_cut(lab, 1, gone, false);
         lab_converge_stored(lab);
     }
+    lab_free(lab);
+}
+
+/* Node 1 answers first, but with an old term, like a node whose disk hangs. */
+TEST(rounds, do_not_rely_on_a_fast_voter_that_has_missed_an_election)
+{
+    struct lab *lab = started(3);
+    unsigned deaf = 1u << 1;
+    uint64_t stopped_us;
+
+    CHECK_OK(lab_transfer(lab, 1, 2));
+    lab_converge_stored(lab);
+    lab->filter = drop_raft_messages;
+    lab->filter_arg = &deaf;
+    CHECK_OK(lab_transfer(lab, 2, 3));
+    CHECK_EQ(lab_leader(lab), 3);
+    stopped_us = stop_clock(lab);
+    CHECK_OK(prove(lab, 3, KL_PROVE_LEADER));
+    prove_many(lab, 3);
+    CHECK_EQ(lab_now_us(lab), stopped_us);
     lab_free(lab);
 }
 
@@ -315,5 +352,20 @@ TEST(rounds, precede_the_answer_to_a_read_index)
     lab->rounds_to_deliver = 0;
     CHECK_OK(catch_up(lab, 0));
     CHECK_STATUS(catch_up(lab, KL_PROVE_LEADER), KL_UNAVAILABLE);
+    lab_free(lab);
+}
+
+/* The answer to the second request covers both reads, and must not precede a round. */
+TEST(rounds, precede_a_later_read_index_that_accepts_the_lease)
+{
+    struct lab *lab = started(3);
+    struct asked strict = {.c = {.proofs = KL_PROVE_LEADER, .done = answered}};
+    struct kl_group *follower = lab->nodes[2].group;
+
+    lab->rounds_to_deliver = 0;
+    CHECK_OK(kl_group_catch_up(follower, &strict.c));
+    kl_group_read_index_step(follower);
+    (void)catch_up(lab, 0);
+    CHECK_STATUS(result_of(lab, &strict), KL_UNAVAILABLE);
     lab_free(lab);
 }

@@ -110,16 +110,18 @@ TEST(confirm, a_login_waits_for_a_round)
     fix_free(s.f);
 }
 
-TEST(confirm, a_write_waits_only_if_its_group_has_other_voters)
+/* A commit in the vault's group says nothing about the metadata replica. A node that was paused
+ * during a withdrawal can still become that group's leader. */
+TEST(confirm, a_write_waits_if_it_needs_the_permissions_of_a_principal)
 {
     struct scene s = scene_new("set");
     const uint64_t rounds = fake_store_confirms(s.vaults);
+    char version[33];
     uint64_t index;
     struct pending *p;
 
-    CHECK_OK(people_status(s.f, &s.app, SET, &s.set.base));
+    set_secret(s.f, "team", "db", "by a static token", version);
     CHECK_EQ(fake_store_confirms(s.vaults), rounds);
-    fake_store_other_voters(s.vaults, true);
     index = fake_store_index(s.vaults);
     p = start_waiting(&s, s.vaults, BOTH,
                       &(struct ask){.method = SET, .request = &s.set.base, .token = s.app.token});
