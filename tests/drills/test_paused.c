@@ -82,6 +82,9 @@ TEST(paused, in_paired_regions)
         lead(&d, 0, cases[i].metadata_leader);
         lead(&d, DRILL_GROUP_WEST, cases[i].vault_leader);
         w = withdrawals_new(&d, "west", cases[i].nodes);
+        /* On a busy machine, the leaders can change during that preparation. */
+        lead(&d, 0, cases[i].metadata_leader);
+        lead(&d, DRILL_GROUP_WEST, cases[i].vault_leader);
         drill_event(&d, "pausing %s", cases[i].what);
         pause_and_ask(&d, w, cases[i].nodes, true);
     }
