@@ -17,15 +17,9 @@ bool kl_firewall_applies(const struct kl_route *route)
 
 static bool matches(const Kluis__Store__Firewall *firewall, const struct kl_ip *ip)
 {
-    struct kl_bytes rest = kl_pb_view(firewall->ip_rules);
-    struct kl_ip_rule rule;
+    const struct kl_ip_range one = {*ip, kl_ip_is_v4(ip) ? 32 : 128};
 
-    while (kl_ip_rule_next(&rest, &rule)) {
-        if (kl_ip_range_contains(&rule.range, ip)) {
-            return true;
-        }
-    }
-    return false;
+    return kl_ip_rules_cover(kl_pb_view(firewall->ip_rules), &one);
 }
 
 static bool may_update(const struct kl_call *call, const Kluis__Store__VaultRecord *vault)

@@ -3,30 +3,11 @@
 
 #include <string.h>
 
-enum { PREFIX_AT = 16, LENGTH_AT = 17 };
-
-bool kl_ip_rule_next(struct kl_bytes *rules, struct kl_ip_rule *out)
-{
-    const size_t n = rules->len < KL_IP_RULE_HEAD ? 0 : rules->ptr[LENGTH_AT];
-
-    if (n == 0 || n > KL_IP_RULE_MAX || n > rules->len - KL_IP_RULE_HEAD) {
-        return false;
-    }
-    memcpy(out->range.first.bytes, rules->ptr, PREFIX_AT);
-    out->range.prefix = rules->ptr[PREFIX_AT];
-    if (out->range.prefix > (kl_ip_is_v4(&out->range.first) ? 32u : 128u)) {
-        return false;
-    }
-    out->text = kl_bytes_of(rules->ptr + KL_IP_RULE_HEAD, n);
-    *rules = kl_bytes_of(out->text.ptr + n, rules->len - KL_IP_RULE_HEAD - n);
-    return true;
-}
-
 size_t kl_ip_rule_put(const struct kl_ip_rule *rule, uint8_t *to)
 {
-    memcpy(to, rule->range.first.bytes, PREFIX_AT);
-    to[PREFIX_AT] = (uint8_t)rule->range.prefix;
-    to[LENGTH_AT] = (uint8_t)rule->text.len;
+    memcpy(to, rule->range.first.bytes, KL_IP_RULE_PREFIX_AT);
+    to[KL_IP_RULE_PREFIX_AT] = (uint8_t)rule->range.prefix;
+    to[KL_IP_RULE_LENGTH_AT] = (uint8_t)rule->text.len;
     memcpy(to + KL_IP_RULE_HEAD, rule->text.ptr, rule->text.len);
     return KL_IP_RULE_HEAD + rule->text.len;
 }
@@ -72,9 +53,10 @@ bool kl_firewall_valid(const Kluis__Store__Firewall *firewall)
 /* Returns true if one of the well-formed rules has exactly this range. */
 static bool has_range(ProtobufCBinaryData rules, const struct kl_ip_range *range)
 {
-    for (size_t at = 0; at < rules.len; at += KL_IP_RULE_HEAD + rules.data[at + LENGTH_AT]) {
-        if (rules.data[at + PREFIX_AT] == range->prefix &&
-            memcmp(rules.data + at, range->first.bytes, PREFIX_AT) == 0) {
+    for (size_t at = 0; at < rules.len;
+         at += KL_IP_RULE_HEAD + rules.data[at + KL_IP_RULE_LENGTH_AT]) {
+        if (rules.data[at + KL_IP_RULE_PREFIX_AT] == range->prefix &&
+            memcmp(rules.data + at, range->first.bytes, KL_IP_RULE_PREFIX_AT) == 0) {
             return true;
         }
     }

@@ -1,37 +1,15 @@
-/*
- * The stored form of a vault's firewall. Firewall.ip_rules is a sequence of rules:
- *
- *   offset  size
- *        0    16  the first address of the range (common/ip.h)
- *       16     1  the prefix length
- *       17     1  the length of the text, n
- *       18     n  the rule as it was written
- *
- * Every call on the vault's objects reads these rules, so they are one field and are already
- * parsed. The state machine only compares them.
- */
+/* Checks and changes the stored form of a vault's firewall. common/ip_rules.h has that of its
+ * rules, which the state machine only compares. */
 #ifndef KL_CORE_RECORDS_FIREWALL_H
 #define KL_CORE_RECORDS_FIREWALL_H
 
 #include "common/arena.h"
-#include "common/ip.h"
-#include "common/limits.h"
+#include "common/ip_rules.h"
 
 #include "command.pb-c.h"
 
-enum {
-    KL_IP_RULE_HEAD = 18,
-    KL_IP_RULES_BYTES_MAX = KL_IP_RULES_MAX * (KL_IP_RULE_HEAD + KL_IP_RULE_MAX),
-};
+enum { KL_IP_RULES_BYTES_MAX = KL_IP_RULES_MAX * (KL_IP_RULE_HEAD + KL_IP_RULE_MAX) };
 
-struct kl_ip_rule {
-    struct kl_ip_range range;
-    struct kl_bytes text;
-};
-
-/* Reads the first rule of *rules and advances past it. Returns false at the end, or if the rule is
- * malformed; *rules is then not empty. */
-bool kl_ip_rule_next(struct kl_bytes *rules, struct kl_ip_rule *out);
 /* Writes a rule to `to`, which has room for KL_IP_RULE_HEAD bytes and the text. Returns its
  * size. */
 size_t kl_ip_rule_put(const struct kl_ip_rule *rule, uint8_t *to);

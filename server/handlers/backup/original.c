@@ -228,20 +228,6 @@ enum kl_status kl_original_narrow_policies(struct kl_arena *arena,
 
 /* ---- the firewall ---- */
 
-static bool covers(ProtobufCBinaryData rules, const struct kl_ip_range *range)
-{
-    struct kl_bytes rest = kl_pb_view(rules);
-    struct kl_ip_rule rule;
-
-    while (kl_ip_rule_next(&rest, &rule)) {
-        if (rule.range.prefix <= range->prefix &&
-            kl_ip_range_contains(&rule.range, &range->first)) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* Computes the addresses that both lists admit. Two ranges are either apart or nested, so these are
  * the rules of each list that the other one covers. Rules beyond the limit are left out. */
 static enum kl_status common_rules(struct kl_arena *arena, ProtobufCBinaryData own,
@@ -255,14 +241,15 @@ static enum kl_status common_rules(struct kl_arena *arena, ProtobufCBinaryData o
         return KL_NO_MEMORY;
     }
     for (struct kl_bytes rest = kl_pb_view(own); kl_ip_rule_next(&rest, &rule);) {
-        if (covers(other, &rule.range)) {
+        if (kl_ip_rules_cover(kl_pb_view(other), &rule.range)) {
             both.len += kl_ip_rule_put(&rule, both.data + both.len);
             n++;
         }
     }
     for (struct kl_bytes rest = kl_pb_view(other);
          n < KL_IP_RULES_MAX && kl_ip_rule_next(&rest, &rule);) {
-        if (covers(own, &rule.range) && !covers(both, &rule.range)) {
+        if (kl_ip_rules_cover(kl_pb_view(own), &rule.range) &&
+            !kl_ip_rules_cover(kl_pb_view(both), &rule.range)) {
             both.len += kl_ip_rule_put(&rule, both.data + both.len);
             n++;
         }
