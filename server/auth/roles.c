@@ -183,9 +183,47 @@ static bool any_means(const char *const *entries, size_t n, bool data, const cha
     return false;
 }
 
+/* Returns true if an entry of notActions takes away none of the role's management actions, but
+ * matches one of its data actions. Sets *spares if it leaves another one. */
+static bool is_misplaced(const struct kl_role *role, const char *entry, bool *spares)
+{
+    struct kl_action action;
+    bool misplaced = false;
+
+    *spares = false;
+    for (size_t i = 0; kl_action_at(i, &action); i++) {
+        const bool matches = kl_action_matches(entry, action.text);
+
+        if (!action.data && matches && any_covers(role->actions, role->actions_n, action.text)) {
+            return false;
+        }
+        if (action.data && any_covers(role->data_actions, role->data_actions_n, action.text) &&
+            !any_covers(role->not_data_actions, role->not_data_actions_n, action.text)) {
+            *(matches ? &misplaced : spares) = true;
+        }
+    }
+    return misplaced;
+}
+
+/* Returns true if a misplaced entry of notActions, as earlier releases stored them, matches the data
+ * action. An entry that matches all of the role's data actions cannot be meant for them. */
+static bool any_misplaced(const struct kl_role *role, const char *action)
+{
+    for (size_t i = 0; i < role->not_actions_n; i++) {
+        bool spares;
+
+        if (kl_action_matches(role->not_actions[i], action) &&
+            is_misplaced(role, role->not_actions[i], &spares) && spares) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static bool excludes(const struct kl_role *role, bool data, const char *action)
 {
-    return (data ? any_covers(role->not_data_actions, role->not_data_actions_n, action)
+    return (data ? any_covers(role->not_data_actions, role->not_data_actions_n, action) ||
+                       any_misplaced(role, action)
                  : any_covers(role->not_actions, role->not_actions_n, action)) ||
            any_means(role->not_actions, role->not_actions_n, false, action) ||
            any_means(role->not_data_actions, role->not_data_actions_n, true, action);
@@ -298,19 +336,9 @@ bool kl_action_at(size_t i, struct kl_action *out)
 
 bool kl_role_misplaces_exclusion(const struct kl_role *role, const char *entry)
 {
-    struct kl_action action;
-    bool misplaced = false;
+    bool spares;
 
-    for (size_t i = 0; kl_action_at(i, &action); i++) {
-        if (!kl_action_matches(entry, action.text)) {
-            continue;
-        }
-        if (!action.data && any_covers(role->actions, role->actions_n, action.text)) {
-            return false;
-        }
-        misplaced = misplaced || (action.data && allows(role, true, action.text));
-    }
-    return misplaced;
+    return is_misplaced(role, entry, &spares);
 }
 
 /* Returns the method's index in methods[], or METHODS if the permission alone decides. */

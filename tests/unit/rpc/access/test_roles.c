@@ -346,6 +346,33 @@ TEST(roles, mistaken_exclusions)
     fix_free(f);
 }
 
+/* In a stored role, a pattern in notActions that has no other effect excludes data actions. */
+TEST(roles, misplaced_patterns_of_stored_roles)
+{
+    static const struct {
+        const char *action, *not_action;
+        enum kl_permission lost;
+    } cases[] = {
+        {"*/read", "*/purge/action", KL_PERMISSION_SECRET_PURGE},
+        {"*", SECRETS "purge/*", KL_PERMISSION_SECRET_PURGE},
+        {"*/read", "*/delete", KL_PERMISSION_SECRET_DELETE},
+        {"*/read", "*/purge", KL_PERMISSION_SECRET_PURGE},
+        {"*", "*/delete", KL_PERMISSION_NONE},
+        {"Microsoft.Compute/*", "Microsoft.KeyVault/*", KL_PERMISSION_NONE},
+    };
+    static const char *const secrets[] = {SECRETS "*"};
+    struct kl_role role = {.data_actions = secrets, .data_actions_n = 1};
+    const uint64_t all = kl_role_permissions(&role);
+
+    role.actions_n = role.not_actions_n = 1;
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        role.actions = &cases[i].action;
+        role.not_actions = &cases[i].not_action;
+        CHECK_EQ(all & ~kl_role_permissions(&role),
+                 cases[i].lost == KL_PERMISSION_NONE ? 0 : KL_PERMISSION_BIT(cases[i].lost));
+    }
+}
+
 /* Azure's role documents exclude actions that kluis lacks. Those take nothing away. */
 TEST(roles, exclusions_of_other_actions_stay)
 {
