@@ -453,12 +453,12 @@ static bool drops(const char *old, const char *now)
     return old[0] != '\0' && strcmp(old, now) != 0;
 }
 
-/* Returns true if the new settings refuse a kind of login that the old ones accepted. */
+/* Returns true if the new settings refuse a kind of login, or a claim of groups, that the old ones accepted. */
 static bool withdraws_logins(const Kluis__Item__TrustedIssuer *old,
                              const Kluis__Item__TrustedIssuer *now)
 {
     return drops(old->issuer, now->issuer) || drops(old->audience, now->audience) ||
-           drops(old->client_id, now->client_id) ||
+           drops(old->client_id, now->client_id) || drops(old->groups_claim, now->groups_claim) ||
            (old->controls_addresses && !now->controls_addresses) || replaces_keys(old, now);
 }
 

@@ -262,6 +262,9 @@ is ann@example.org ann whoami --query name
 trust() { kluis trust set --name corp --issuer https://login.example.org --jwks jwks -o none "$@"; }
 trust --audience vaults --groups-claim groups
 is ann@example.org ann whoami --query name
+trust --audience vaults
+fails 5 'was revoked' ann whoami
+ann login --federated-token-file foreign -o none
 for audience in others vaults; do
     trust --audience $audience
     fails 5 'was revoked' ann whoami
