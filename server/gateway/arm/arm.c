@@ -140,6 +140,16 @@ bool kl_arm_read(struct kl_exchange *x)
     return true;
 }
 
+void kl_arm_patch(struct kl_exchange *x, bool (*attempt)(struct kl_exchange *x))
+{
+    for (int tries = 0; tries < KL_PATCH_TRIES_MAX; tries++) {
+        if (attempt(x)) {
+            return;
+        }
+    }
+    kl_gate_failed(x, KL_CHANGED, NULL);
+}
+
 bool kl_arm_is_wrong(struct kl_exchange *x)
 {
     const struct kl_wrong *wrong = &x->wrong;

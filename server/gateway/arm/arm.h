@@ -33,6 +33,9 @@ const Kluis__V1__WhoamiResponse *kl_arm_who(struct kl_exchange *x);
 /* Call this before reading a body with the kl_data_…() functions. If memory has run out, it answers
  * the request and returns false. */
 bool kl_arm_read(struct kl_exchange *x);
+/* Serves a PATCH. `attempt` reads and writes the resource, and returns false, without an answer, if
+ * another request has changed it in between. */
+void kl_arm_patch(struct kl_exchange *x, bool (*attempt)(struct kl_exchange *x));
 /* Answers the request and returns true if an invalid property was recorded or memory ran out. */
 bool kl_arm_is_wrong(struct kl_exchange *x);
 /*

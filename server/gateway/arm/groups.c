@@ -204,13 +204,20 @@ void kl_arm_group_get(struct kl_exchange *x)
     }
 }
 
-static void store(struct kl_exchange *x, Kluis__V1__ResourceGroup *group, unsigned status)
+/* Stores the group and answers. Returns false, without an answer, if `if_unchanged` is set and the
+ * group has changed since it was read. */
+static bool store(struct kl_exchange *x, Kluis__V1__ResourceGroup *group, bool if_unchanged,
+                  unsigned status)
 {
     Kluis__V1__SubscriptionSetGroupRequest r = KLUIS__V1__SUBSCRIPTION_SET_GROUP_REQUEST__INIT;
     struct kl_arm_heard heard;
 
     r.group = group;
+    r.if_unchanged = if_unchanged;
     heard = kl_arm_call(x, KL_RPC(Subscriptions, SetGroup), &r.base);
+    if (heard.status == KL_CONDITION_FAILED) {
+        return false;
+    }
     if (heard.status == KL_OK) {
         kl_gate_answer(
             x, status, "",
@@ -219,6 +226,7 @@ static void store(struct kl_exchange *x, Kluis__V1__ResourceGroup *group, unsign
     } else {
         kl_arm_failed(x, &heard);
     }
+    return true;
 }
 
 void kl_arm_group_put(struct kl_exchange *x)
@@ -260,7 +268,7 @@ void kl_arm_group_put(struct kl_exchange *x)
         json_decref(old);
         return;
     }
-    store(x, &g, old == NULL ? 201 : 200);
+    (void)store(x, &g, false, old == NULL ? 201 : 200);
     json_decref(old);
 }
 
@@ -286,9 +294,8 @@ static bool find_implied(struct kl_exchange *x, Kluis__V1__ResourceGroup *out)
     return true;
 }
 
-/* Updates a group and keeps the properties that the body omits. The caller therefore needs
- * permission to read the group's record. */
-void kl_arm_group_patch(struct kl_exchange *x)
+/* Makes one attempt at a PATCH, and returns true if it has answered. */
+static bool try_patch(struct kl_exchange *x)
 {
     Kluis__V1__ResourceGroup g = KLUIS__V1__RESOURCE_GROUP__INIT;
     const Kluis__V1__ResourceGroup *kept = NULL;
@@ -296,24 +303,29 @@ void kl_arm_group_patch(struct kl_exchange *x)
 
     if (heard.status != KL_OK) {
         kl_arm_failed(x, &heard);
-        return;
+        return true;
     }
     if (kept != NULL) {
         g = *kept;
     } else if (!find_implied(x, &g)) {
-        return;
+        return true;
     }
     if (!kl_arm_read(x)) {
-        return;
+        return true;
     }
     if (kl_data_object(x, x->json, "tags") != NULL) {
         g.n_tags = 0;
         kl_data_tags(x, x->json, &g.n_tags, &g.tags);
     }
     (void)kl_arm_written_read(x, KL_WRITTEN_OF_GROUP, &g.n_written, &g.written);
-    if (!kl_arm_is_wrong(x)) {
-        store(x, &g, 200);
-    }
+    return kl_arm_is_wrong(x) || store(x, &g, true, 200);
+}
+
+/* Updates a group and keeps the properties that the body omits. The caller therefore needs
+ * permission to read the group's record. */
+void kl_arm_group_patch(struct kl_exchange *x)
+{
+    kl_arm_patch(x, try_patch);
 }
 
 static bool is_in_it(struct kl_exchange *x, const Kluis__V1__Vault *vault, void *arg)

@@ -828,12 +828,7 @@ static bool try_patch(struct kl_exchange *x)
 
 void kl_arm_vault_patch(struct kl_exchange *x)
 {
-    for (int tries = 0; tries < KL_PATCH_TRIES_MAX; tries++) {
-        if (try_patch(x)) {
-            return;
-        }
-    }
-    kl_gate_failed(x, KL_CHANGED, NULL);
+    kl_arm_patch(x, try_patch);
 }
 
 void kl_arm_vault_delete(struct kl_exchange *x)

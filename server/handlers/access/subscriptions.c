@@ -166,9 +166,27 @@ static enum kl_status add_group(void *arg, const struct kl_item *item)
     const Kluis__Item__ResourceGroup *group = (const void *)item->value;
     const struct kl_call *call = arg;
     Kluis__V1__SubscriptionListGroupsResponse *r = (void *)call->response;
+    Kluis__V1__ResourceGroup *shown = group_message(call->arena, group, item->record->created_ms);
 
-    r->groups[r->n_groups++] = group_message(call->arena, group, item->record->created_ms);
-    return KL_OK;
+    if (shown == NULL) {
+        return KL_NO_MEMORY;
+    }
+    r->groups[r->n_groups++] = shown;
+    return kl_id_text(call->arena, item->record->item_id, &shown->revision);
+}
+
+/* Checks the condition of a write. The command then carries the id of `old`, which may be NULL. */
+static enum kl_status check_revision(struct kl_call *call, const Kluis__Store__ItemRecord *old,
+                                     const char *revision)
+{
+    char now[KL_ID_HEX_LEN + 1] = "";
+
+    if (old != NULL) {
+        kl_hex_encode(old->item_id.data, KL_ID_LEN, now);
+    }
+    return strcmp(now, revision) == 0 || kl_call_is_retry(call)
+               ? KL_OK
+               : kl_call_field(call, KL_CONDITION_FAILED, "revision", KL_CHANGED_SINCE_READ);
 }
 
 /* Validates both names and writes the record name "subscription/name" in lower case. */
@@ -258,6 +276,9 @@ enum kl_status kl_plan_subscription_set_group(struct kl_call *call, struct kl_pl
     now.tags = tags.ptrs;
     now.n_tags = group->n_tags;
     st = kl_read_metadata(call, KL_ITEM_RESOURCE_GROUP, name, &old);
+    if (st == KL_OK && req->if_unchanged) {
+        st = check_revision(call, old.record, group->revision);
+    }
     if (st != KL_OK) {
         return st;
     }
