@@ -170,7 +170,7 @@ def ends_with_its_vault(cluster, receiver):
     cluster.kluis("vault backup --name many --file many.backup")
     cluster.kluis("vault delete --name many")
     cluster.kluis("vault purge --name many")
-    until("the name", lambda: cluster.succeeds("vault restore --name many --file many.backup"))
+    until("the name", lambda: cluster.succeeds("vault restore --name many --file many.backup --with-access"))
     assert cluster.kluis("webhook list --vault-name many") == []
     until("the entries to go", lambda: cluster.metric('kluis_webhooks{state="active"}') == 3)
 

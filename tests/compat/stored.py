@@ -66,7 +66,7 @@ def check_backup_folder(lost):
             proof.write(c.kluisd("--operator-token", "seal"))
         c.kluis(f"operator import-recovery --seal-file {lost}/seal --proof-file proof --file",
                 *glob.glob(f"{lost}/backups/*.recovery"))
-        c.kluis("vault restore --file", *glob.glob(f"{lost}/backups/team-*.vault"))
+        c.kluis("vault restore --with-access --file", *glob.glob(f"{lost}/backups/team-*.vault"))
         assert c.kluis("secret show --vault-name team --name db")["value"] == "second"
 
 

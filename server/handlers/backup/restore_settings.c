@@ -5,7 +5,6 @@
  */
 #include "server/handlers/backup/backups.h"
 
-#include "server/core/records/firewall.h"
 #include "server/handlers/backup/original.h"
 #include "server/identity/authority.h"
 
@@ -142,15 +141,12 @@ static enum kl_status narrow(struct kl_call *call, const struct kl_original *ori
     const Kluis__Store__VaultRecord *now = original->vault;
     enum kl_status st;
 
-    if (now == NULL && ((c->has_policies && !v->role_based) ||
-                        (kl_firewall_denies(v->firewall) && v->firewall->ip_rules.len != 0))) {
+    /* A backup without restrictions is no exception, because the original may have gained some. */
+    if (now == NULL) {
         return kl_call_field(call, KL_NOT_ALLOWED, "with_access",
                              "the backed-up vault is not in this cluster, so it is unknown which "
-                             "of its access policies and firewall rules were withdrawn; restore "
-                             "them all with --with-access, or create the target vault first");
-    }
-    if (now == NULL) {
-        return finish(call, c, plan);
+                             "access it has withdrawn; use --with-access for the policies and the "
+                             "firewall of the backup, or create the target vault first");
     }
     v->role_based = v->role_based || now->role_based;
     v->purge_protection = v->purge_protection || now->purge_protection;

@@ -263,7 +263,7 @@ class Temporary(Case):
         self.assertEqual(list(self.nodes()), ["temporary"])
         self.c.kluis("vault backup --name team --file team.vault")
         self.use("old")
-        self.c.kluis("vault restore --file team.vault")
+        self.c.kluis("vault restore --file team.vault --with-access")
         self.has_vault("team")
         self.healthy()
 

@@ -63,7 +63,7 @@ def test_revocations(cluster):
         if alone:
             cluster.kluis(f"vault create --name {vault}")
         said = expect(cluster, 0, f"certificate restore --vault-name {vault} --file root.blob" if alone else
-                      f"vault restore --name {vault} --file pki.vault")
+                      f"vault restore --name {vault} --file pki.vault --with-access")
         return LACKS in said, set(re.findall(r"Serial Number: (\w+)", cluster.crl(f"/crl/{vault}/root.crl")))
 
     Path("leaf.json").write_text(json.dumps(LEAF | {"keyProperties": {"keyType": "EC", "reuseKey": True}}))

@@ -64,7 +64,8 @@ TEST(drill, vaults_restored)
                 "--file backups/*.recovery --seal-file last-seal --proof-file -");
     for (const char *const *vault = (const char *const[]){"early", "late", NULL}; *vault != NULL;
          vault++) {
-        DOES(&next, "kluis vault restore --file \"$(ls backups/%s-* | tail -1)\"", *vault);
+        DOES(&next, "kluis vault restore --with-access --file \"$(ls backups/%s-* | tail -1)\"",
+             *vault);
         SAYS(&next, 0, *vault, "kluis secret show --vault-name %s --name db --query value", *vault);
         DOES(&next, "kluis key show --vault-name %s --name signer", *vault);
     }
