@@ -55,6 +55,12 @@ const etags = new WeakMap();
 // Returns the headers that make a request conditional on the ETag that came with a response body.
 export const ifMatch = (body) => (etags.has(body) ? { 'If-Match': etags.get(body) } : {});
 
+// Returns `derived`, which gets the ETag that came with a response body.
+export function withEtagOf(body, derived) {
+  if (etags.has(body)) etags.set(derived, etags.get(body));
+  return derived;
+}
+
 // Sends a request. Retries while the node is unreachable or busy, unless `ended` is aborted.
 async function send(url, options, ended) {
   for (let attempt = 0; ; attempt++) {

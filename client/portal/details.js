@@ -1,6 +1,6 @@
 // Reads the facts about a key or certificate that its list of versions lacks. Each needs a further
 // permission, so a failed call becomes a remark in place of its facts, and the page still works.
-import { lastPart, management, vaultHost } from './api.js';
+import { lastPart, management, vaultHost, withEtagOf } from './api.js';
 import { badge, code, count, quiet, remark } from './dom.js';
 import { fromBase64 } from './files.js';
 import { findVault } from './vaults.js';
@@ -51,11 +51,12 @@ async function aesBits(vault, name, version) {
 // Returns the type, size or curve, and operations of a key's current version, named as in a request
 // to create it. The size of an AES key is undefined if it cannot be read.
 export async function keySettings(vault, name) {
-  const { kid, kty, crv, n, key_ops } = (await vaultHost(vault).get(`/keys/${name}`)).key;
+  const bundle = await vaultHost(vault).get(`/keys/${name}`);
+  const { kid, kty, crv, n, key_ops } = bundle.key;
   const key_size = kty.startsWith('oct')
     ? await aesBits(vault, name, lastPart(kid)).catch(() => undefined)
     : n && modulusBits(n);
-  return { kty, crv, key_size, key_ops };
+  return withEtagOf(bundle, { kty, crv, key_size, key_ops });
 }
 
 async function aesSize(vault, name, version) {

@@ -1,5 +1,5 @@
 // Pages of secrets, keys and certificates: lists, versions and backups.
-import { OBJECT_NAME, changedError, checkName, ifChanged, isSame, lastPart, vaultHost } from './api.js';
+import { OBJECT_NAME, changedError, checkName, ifChanged, ifMatch, isSame, lastPart, vaultHost } from './api.js';
 import { ask, dialog, input, tagFields, tagsOf, timeField, timeOf } from './dialog.js';
 import {
   actions, badge, button, code, done, facts, fill, h, heading, link, listing, notice, refreshButton,
@@ -89,7 +89,7 @@ function makeButtons(vault, kind, current) {
       }
       const [method, end, body] = await way.request(data, settings);
       if (current) await checkCurrent(way, vault, kind, current, settings);
-      const conditions = current && kind.can.setIf && { 'If-Match': `"${lastPart(idOf(current))}"` };
+      const conditions = current && kind.can.setIf ? { 'If-Match': `"${lastPart(idOf(current))}"` } : ifMatch(settings);
       await vaultHost(vault).call(method, `/${kind.path}/${name}${end}`, { ...body, tags: tagsOf(data) }, conditions)
         .catch(ifChanged(`The ${kind.one}`));
       finish(`Saved ${name}.`, pageOf(vault, kind, name));

@@ -151,6 +151,7 @@ static const struct newer {
     {&kluis__log__vault_delete__descriptor, 640 /* if_match */, KL_LEVEL_20},
     {&kluis__log__items_change__descriptor, 640 /* if_match */, KL_LEVEL_20},
     {&kluis__log__object_policy__descriptor, 640 /* if_updated_ms */, KL_LEVEL_20},
+    {&kluis__log__object_set__descriptor, 660 /* if_updated_ms */, KL_LEVEL_20},
     {&kluis__log__object_update__descriptor, 640 /* previous */, KL_LEVEL_20},
     {&kluis__log__vault_swap__descriptor, 640 /* narrowed_policies */, KL_LEVEL_20},
     {&kluis__log__vault_swap__descriptor, 641 /* narrowed_firewall */, KL_LEVEL_20},

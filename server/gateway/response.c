@@ -105,7 +105,9 @@ static void send_answer(struct kl_exchange *x, unsigned status, const char *head
     struct kl_http_exchange *http = x->http;
 
     if (kl_portal_is_origin(x) &&
-        kl_buf_printf(&text, "Access-Control-Allow-Origin: %s\r\nVary: Origin\r\n",
+        kl_buf_printf(&text,
+                      "Access-Control-Allow-Origin: %s\r\nVary: Origin\r\n"
+                      "Access-Control-Expose-Headers: ETag\r\n",
                       kl_http_header(x->head, "Origin")) != KL_OK) {
         /* Without the CORS header, the browser hides the response from the portal. */
         kl_buf_clear(&text);

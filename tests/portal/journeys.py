@@ -644,6 +644,16 @@ class Journeys:
         b.click("Cancel", "Generate version", "Allow only…", "Generate")
         b.sees("4 of 4")
         assert properties("held") == ["EC", "P-384", ["sign", "verify"]]
+        # The form's own comparison sees the old operations, as if they had been limited just after it.
+        b.click("Generate version")
+        b.sees("Key type", "Protect the key with an HSM")
+        kluis(f"key set-attributes --vault-name {self.vault} --name held --ops sign")
+        b.evaluate("""probe.reword = ['["sign"]', '["sign","verify"]']""")
+        b.click("Generate")
+        b.sees("has changed since this page was loaded")
+        b.evaluate("probe.reword = null")
+        b.click("Cancel")
+        assert properties("held") == ["EC", "P-384", ["sign"]]
         create("held-aes", "--kty oct --size 192 --ops wrapKey")
         submit(b, "Generate version", {}, "Generate", "2 of 2", "oct (AES)\nSize\n192 bits\nOperations\nWrap key\n")
 

@@ -60,6 +60,8 @@
  * - A vault, or a version's tags and dates, are as the caller of a conditional write has seen them.
  *   The command carries the vault's ETag, or the previous values.
  * - A certificate's policy is the one to which a PATCH was applied. The command carries its time.
+ * - A conditional new version replaces the key version or the certificate's policy that its caller
+ *   has seen. The command carries their time.
  * - A backup was not revoked during its restore. The command carries the restore fence.
  * - An access policy, issuer, principal, role or other item is the one that was read. The command
  *   carries the item's id. This also covers turning off "not deletable".

@@ -279,6 +279,22 @@ static enum kl_status check_signer(struct kl_txn *txn, const Kluis__Log__ObjectS
                : st;
 }
 
+/* Refuses with KL_CHANGED if the settings that a conditional version replaces have changed. */
+static enum kl_status check_settings(struct kl_txn *txn, const Kluis__Log__ObjectSet *op,
+                                     const struct kl_target *t, struct kl_outcome *out)
+{
+    Kluis__Store__VersionRecord *current = NULL;
+    const enum kl_status st =
+        t->object == NULL ? KL_OK : find_current(txn, t->object, &current, out);
+
+    if (st != KL_OK || out->status != KL_OK) {
+        return st;
+    }
+    return current != NULL && kl_settings_updated_ms(t->object, current->meta) == op->if_updated_ms
+               ? KL_OK
+               : kl_refuse(out, KL_CHANGED, NULL);
+}
+
 enum kl_status kl_apply_object_set(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                    struct kl_outcome *out)
 {
@@ -305,6 +321,9 @@ enum kl_status kl_apply_object_set(struct kl_txn *txn, const Kluis__Log__Command
     st = plan_set(txn, op, &t, object, out);
     if (st == KL_OK && out->status == KL_OK) {
         st = check_item(txn, op, &t, &request, out);
+    }
+    if (st == KL_OK && out->status == KL_OK && op->if_updated_ms != 0) {
+        st = check_settings(txn, op, &t, out);
     }
     if (st == KL_OK && out->status == KL_OK && op->signer != NULL) {
         st = check_signer(txn, op->signer, &t, out);

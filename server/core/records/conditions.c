@@ -45,6 +45,13 @@ bool kl_tags_equal(Kluis__Store__Tag *const *a, size_t a_n, Kluis__Store__Tag *c
     return a_n == b_n;
 }
 
+uint64_t kl_settings_updated_ms(const Kluis__Store__ObjectRecord *object,
+                                const Kluis__Store__VersionMeta *current)
+{
+    return object->certificate != NULL ? object->certificate->updated_ms
+                                       : current->attributes->updated_ms;
+}
+
 bool kl_update_is_current(const Kluis__Log__ObjectUpdate *op, const Kluis__Store__VersionMeta *meta)
 {
     const Kluis__Log__ObjectUpdate__Previous *seen = op->previous;

@@ -24,5 +24,9 @@ bool kl_tags_equal(Kluis__Store__Tag *const *a, size_t a_n, Kluis__Store__Tag *c
 /* Returns true if the update has no condition, or the version meets it. */
 bool kl_update_is_current(const Kluis__Log__ObjectUpdate *op,
                           const Kluis__Store__VersionMeta *meta);
+/* Returns the time at which the settings that a new version replaces were last changed. They are
+ * the policy of a certificate, and the current version of any other object. */
+uint64_t kl_settings_updated_ms(const Kluis__Store__ObjectRecord *object,
+                                const Kluis__Store__VersionMeta *current);
 
 #endif

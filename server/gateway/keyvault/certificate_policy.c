@@ -238,14 +238,14 @@ void kl_policy_read(struct kl_exchange *x, const json_t *in, Kluis__V1__Certific
 static void got(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply,
                 const ProtobufCMessage *response)
 {
+    const Kluis__V1__CertificateGetPolicyResponse *r = (const void *)response;
+
     if (status != KL_OK) {
         kl_certificate_failed(x, "get", status, reply);
         return;
     }
-    kl_gate_answer(
-        x, 200, "",
-        kl_policy_json(x, x->args[0],
-                       ((const Kluis__V1__CertificateGetPolicyResponse *)response)->policy));
+    kl_gate_answer(x, 200, kl_data_time_etag(x, r->policy->updated_ms),
+                   kl_policy_json(x, x->args[0], r->policy));
 }
 
 void kl_policy_get(struct kl_exchange *x)

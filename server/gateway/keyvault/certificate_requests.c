@@ -131,6 +131,7 @@ void kl_request_create(struct kl_exchange *x)
     bool disabled;
 
     r.preserve_order = kl_certificate_order(x);
+    r.if_updated_ms = kl_data_if_updated(x);
     kl_certificate_enabled(x, &disabled);
     kl_data_tags(x, x->json, &r.n_tags, &r.tags);
     asked = kl_data_object(x, x->json, "policy");

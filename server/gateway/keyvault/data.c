@@ -6,7 +6,9 @@
 #include "common/names.h"
 #include "common/span.h"
 #include "server/crypto/backup/blob.h"
+#include "server/handlers/objects/conditions.h"
 
+#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -232,6 +234,29 @@ Kluis__V1__PreviousValues *kl_data_previous(struct kl_exchange *x)
         kl_data_number(x, in, "exp", INT64_MAX, &out->expires_s);
     }
     return out;
+}
+
+const char *kl_data_time_etag(struct kl_exchange *x, uint64_t updated_ms)
+{
+    return updated_ms != 0 && kl_nodes_know_settings_conditions(x->o->node)
+               ? kl_gate_text(x, "ETag: \"%" PRIu64 "\"\r\n", updated_ms)
+               : "";
+}
+
+uint64_t kl_data_if_updated(struct kl_exchange *x)
+{
+    const char *match[KL_HTTP_HEADERS_MAX];
+    const size_t matches = kl_http_headers(x->head, "If-Match", match);
+    const size_t n = matches == 1 ? strlen(match[0]) : 0;
+    const char *digits = n > 2 && match[0][0] == '"' && match[0][n - 1] == '"'
+                             ? kl_gate_text(x, "%.*s", (int)n - 2, match[0] + 1)
+                             : "";
+    uint64_t ms = 0;
+
+    if (matches != 0 && kl_number_parse(digits, 1, UINT64_MAX, &ms) != KL_OK) {
+        kl_data_wrong(x, "If-Match", "one ETag of the key or the policy, between double quotes");
+    }
+    return ms;
 }
 
 bool kl_data_is_among(const char *word, const char *list)

@@ -95,6 +95,11 @@ json_t *kl_secret_json(struct kl_exchange *x, const ProtobufCMessage *secret, en
 json_t *kl_secret_text(const Kluis__V1__Secret *secret);
 /* Reads the member "previous", the condition of a PATCH of a version. Returns NULL without one. */
 Kluis__V1__PreviousValues *kl_data_previous(struct kl_exchange *x);
+/* Returns the ETag header line for a key version or a certificate's policy, or "" while some node's
+ * release would ignore If-Match. */
+const char *kl_data_time_etag(struct kl_exchange *x, uint64_t updated_ms);
+/* Returns the time in an If-Match with such an ETag, or 0 without the header. */
+uint64_t kl_data_if_updated(struct kl_exchange *x);
 /* Returns the ETag header line for a version of a secret, or "" while some node's release would
  * ignore If-Match. */
 const char *kl_secret_etag(struct kl_exchange *x, const Kluis__V1__Secret *secret);

@@ -203,6 +203,7 @@ static void create_key(struct kl_exchange *x)
     kl_data_text(x, x->json, "crv", &r.curve);
     kl_data_texts(x, x->json, "key_ops", &r.n_operations, &r.operations);
     kl_data_number(x, x->json, "public_exponent", UINT32_MAX, &exponent);
+    r.if_updated_ms = kl_data_if_updated(x);
     read_wish(x, &w);
     if (r.key_type[0] == '\0') {
         kl_data_wrong(x, "kty", "present and be RSA, EC or oct");
@@ -273,6 +274,7 @@ static void import_key(struct kl_exchange *x)
 
     key = kl_data_object(x, x->json, "key");
     kl_data_bool(x, x->json, "Hsm", &hsm);
+    r.if_updated_ms = kl_data_if_updated(x);
     read_wish(x, &w);
     if (key == NULL) {
         kl_data_wrong(x, "key", "present and be a JSON Web Key");

@@ -174,6 +174,14 @@ static bool refuse_content_type(struct kl_exchange *x, const Kluis__V1__Secret *
     return true;
 }
 
+static const char *etag_of(struct kl_exchange *x, const void *object)
+{
+    if (x->route->what == WHAT(KL_DATA_KEY, GET)) {
+        return kl_data_time_etag(x, ((const Kluis__V1__Key *)object)->attributes->updated_ms);
+    }
+    return x->route->what == WHAT(KL_DATA_SECRET, GET) ? kl_secret_etag(x, object) : "";
+}
+
 static void answered(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply,
                      const ProtobufCMessage *response)
 {
@@ -207,7 +215,7 @@ static void answered(struct kl_exchange *x, enum kl_status status, const Kluis__
         }
         out = kinds[kind_of(x)].show(x, object, m->shape);
         if (out != NULL) {
-            kl_gate_answer(x, 200, gets_secret ? kl_secret_etag(x, (const void *)object) : "", out);
+            kl_gate_answer(x, 200, etag_of(x, object), out);
         } else if (gets_secret && !x->arena.no_memory) {
             kl_gate_refuse(
                 x, 400, "BadParameter", NULL,

@@ -8,6 +8,7 @@
 #include "server/crypto/private.h"
 #include "server/handlers/certificates/authority.h"
 #include "server/handlers/certificates/crl.h"
+#include "server/handlers/items.h"
 
 #include "item.pb-c.h"
 
@@ -361,6 +362,7 @@ struct signed_version {
     bool exportable; /* The key of the new version is exportable. */
     /* The update time of the stored policy if `requested` is a copy of it; otherwise 0. */
     uint64_t own_ms;
+    uint64_t if_updated_ms;
     Kluis__Store__VersionRecord *current;
     struct kl_certificate_version version;
     struct kl_issuing issuing; /* Used if the policy has an internal issuer. */
@@ -501,6 +503,7 @@ static enum kl_status make_signed(struct kl_call *call, void *arg,
         /* Another version may make the key non-exportable before this one is applied. */
         out->expected_version = kl_pb_view(object->current_version);
     }
+    out->if_updated_ms = s->if_updated_ms;
     out->certificate = policy;
     out->lifetime = s->requested == NULL ? NULL : &s->requested->lifetime.policy;
     out->policy_ms =
@@ -565,6 +568,17 @@ static enum kl_status check_create(struct kl_call *call,
     return st == KL_OK && kl_key_call(call) == NULL ? KL_NO_MEMORY : st;
 }
 
+/* Checks the condition of a first version against the pending request, which has the only policy. */
+static enum kl_status check_pending_time(struct kl_call *call, struct signed_version *s)
+{
+    const Kluis__V1__CertificateCreateRequest *req = (const void *)call->request;
+    struct kl_item item;
+    const enum kl_status st = kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, &item);
+
+    s->if_updated_ms = 0;
+    return st == KL_OK ? kl_item_check_time(call, &item, req->if_updated_ms) : st;
+}
+
 enum kl_status kl_plan_certificate_create(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__CertificateCreateRequest *req = (const void *)call->request;
@@ -575,7 +589,8 @@ enum kl_status kl_plan_certificate_create(struct kl_call *call, struct kl_plan *
                                .given = req->policy != NULL,
                                .n_tags = req->n_tags,
                                .tags = req->tags,
-                               .disabled = req->disabled};
+                               .disabled = req->disabled,
+                               .if_updated_ms = req->if_updated_ms};
     enum kl_status st = check_create(call, req);
 
     if (st == KL_OK && req->policy == NULL) {
@@ -595,9 +610,14 @@ enum kl_status kl_plan_certificate_create(struct kl_call *call, struct kl_plan *
     kl_certificate_inherit_names(now.object, &requested.policy);
     requested.policy.ca = requested.policy.authority;
     requested.policy.preserve_order = req->preserve_order;
-    return kl_certificate_is_signed_here(&requested.policy)
-               ? plan_signed(call, &s, plan)
-               : kl_certificate_ask(call, &requested, plan);
+    if (kl_certificate_is_signed_here(&requested.policy)) {
+        st = now.object == NULL ? check_pending_time(call, &s) : KL_OK;
+        return st == KL_OK ? plan_signed(call, &s, plan) : st;
+    }
+    return req->if_updated_ms == 0
+               ? kl_certificate_ask(call, &requested, plan)
+               : kl_call_field(call, KL_INVALID_ARGUMENT, "policy.issuer",
+                               "a conditional request needs the issuer Self or an internal one");
 }
 
 /* ---- import ---- */

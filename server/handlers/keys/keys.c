@@ -241,6 +241,7 @@ struct key_spec {
     /* The key to generate. The type is 0 for an import from a file or transfer blob. */
     Kluis__Store__KeyPart wanted;
     bool to_hsm; /* The key is imported into the HSM. */
+    uint64_t if_updated_ms;
     /* The remaining members hold the data that make_key() returns pointers to. */
     Kluis__Store__Attributes attributes;
     Kluis__Store__KeyPart part;
@@ -439,6 +440,7 @@ static enum kl_status make_requested(struct kl_call *call, void *arg,
     struct key_spec *spec = arg;
 
     kl_version_set_tags(out, spec->n_tags, spec->tags);
+    out->if_updated_ms = spec->if_updated_ms;
     return make_key(call, spec, vault, object, out);
 }
 
@@ -469,7 +471,8 @@ enum kl_status kl_plan_key_create(struct kl_call *call, struct kl_plan *plan)
                             .expires_s = req->expires_s,
                             .n_operations = req->n_operations,
                             .operations = req->operations,
-                            .curve = req->curve};
+                            .curve = req->curve,
+                            .if_updated_ms = req->if_updated_ms};
     uint32_t operations;
     enum kl_status st = check_spec(call, req->vault, req->name, &spec);
 
@@ -496,7 +499,8 @@ static enum kl_status plan_import(struct kl_call *call, bool to_hsm, struct kl_p
                             .n_operations = req->n_operations,
                             .operations = req->operations,
                             .curve = req->curve,
-                            .to_hsm = to_hsm};
+                            .to_hsm = to_hsm,
+                            .if_updated_ms = req->if_updated_ms};
     const bool given = req->has_password || req->password[0] != 0;
     struct kl_flaw flaw = {.field = ""};
     enum kl_status st = check_spec(call, req->vault, req->name, &spec);

@@ -6,5 +6,7 @@
 
 /* Returns true if every node's release knows conditional writes. */
 bool kl_nodes_know_conditions(const struct kl_node_view *node);
+/* Returns true if every node's release knows them for new versions of keys and certificates too. */
+bool kl_nodes_know_settings_conditions(const struct kl_node_view *node);
 
 #endif

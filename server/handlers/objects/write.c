@@ -5,6 +5,7 @@
  * returns KL_CHANGED without storing that result, and the call is planned again under the same
  * request id.
  */
+#include "server/core/records/conditions.h"
 #include "server/handlers/keys/lifetimes.h"
 #include "server/handlers/objects/objects.h"
 #include "server/handlers/vaults/deployed.h"
@@ -276,6 +277,7 @@ static enum kl_status propose_set(struct kl_call *call, const struct kl_version_
     op.signer = made->signer;
     op.signer_crls = made->signer_crls;
     op.key_fingerprint = made->key_fingerprint;
+    op.if_updated_ms = made->if_updated_ms;
     op.supersedes_item = made->supersedes_item;
     command.op_case = KLUIS__LOG__COMMAND__OP_OBJECT_SET;
     command.object_set = &op;
@@ -295,6 +297,26 @@ static enum kl_status check_object(struct kl_call *call, const Kluis__Store__Obj
         return KL_NOT_ALLOWED;
     }
     return check_versions(call, object);
+}
+
+/* Refuses a conditional version if the settings that it replaces have changed. From feature level
+ * 20 on, the state machine repeats the check, and the call is then planned again and fails here. */
+static enum kl_status check_settings(struct kl_call *call, const Kluis__Store__ObjectRecord *object,
+                                     struct kl_version_new *version)
+{
+    Kluis__Store__VersionRecord *current = NULL;
+    uint32_t level = KL_LEVEL_1;
+    enum kl_status st = object == NULL ? KL_OK : kl_object_version(call, object, NULL, &current);
+
+    if (st != KL_OK) {
+        return st;
+    }
+    if (object == NULL || kl_settings_updated_ms(object, current->meta) != version->if_updated_ms) {
+        return kl_call_field(call, KL_CONDITION_FAILED, "if_updated_ms", KL_CHANGED_SINCE_READ);
+    }
+    st = kl_call_level(call, &level);
+    version->if_updated_ms = level >= KL_LEVEL_20 ? version->if_updated_ms : 0;
+    return st;
 }
 
 /* Plans a new version for a request that has no stored result: reads the vault and the object,
@@ -323,6 +345,9 @@ static enum kl_status plan_set(struct kl_call *call, kl_make_fn make, void *arg,
     } else if (st == KL_OK) {
         st = read_deployed_policy(call, &lifetime, &version);
         st = st == KL_OK ? make(call, arg, vault, object, &version) : st;
+        if (st == KL_OK && version.if_updated_ms != 0) {
+            st = check_settings(call, object, &version);
+        }
         st = st == KL_OK ? seal(call, vault, object, &version, &keys) : st;
         st = st == KL_OK ? propose_set(call, &version, &keys, plan) : st;
     }

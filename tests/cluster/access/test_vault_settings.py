@@ -102,10 +102,23 @@ def a_copy_is_as_strict_as_its_original(c):
     assert access(c, "strict") == ({}, "Deny", ["127.0.0.1"])
 
 
-def etag_of(c, name):
-    https = c.management(2)
-    https.connection.request("GET", f"{VAULTS}/{name}?api-version=2023-07-01", headers=https.headers)
+def a_lost_original_may_have_been_stricter(c):
+    c.kluis("vault create --name open")
+    c.kluis("vault backup --name open --file open.vault")
+    for command in "update --default-action Deny", "delete", "purge":
+        c.kluis(f"vault {command} --name open")
+    for command in "vault restore --name reopened --file", "backup rehearse":
+        fails(c, f"{command} open.vault", CONFLICT, "--with-access")
+    c.kluis("vault restore --name reopened --file open.vault --with-access")
+
+
+def etag_at(https, path):
+    https.connection.request("GET", f"{path}?api-version={https.version}", headers=https.headers)
     return https.connection.getresponse().getheader("ETag")
+
+
+def etag_of(c, name):
+    return etag_at(c.management(2), f"{VAULTS}/{name}")
 
 
 def send(https, method, path, body=None, **headers):
@@ -174,6 +187,7 @@ def concurrent_patches_all_stay(c):
     def vault():
         return c.vault("busy", 2)
 
+    group = VAULTS.split("/providers")[0]  # Its first two patches also compete to store it.
     c.kluis("vault create --name busy")
     vault().ask("PUT", "/certificates/issuers/outside", {"provider": "Test"})
     for name, issuer in ("signed", "Self"), ("pending", "Unknown"):
@@ -183,6 +197,7 @@ def concurrent_patches_all_stay(c):
         flags = "enabledForDeployment", "enabledForDiskEncryption", "enabledForTemplateDeployment"
         race(lambda: c.management(2), f"{VAULTS}/busy",
              [{"tags": {"round": str(n)}}, *({"properties": {flag: n % 2 == 1}} for flag in flags)])
+        race(lambda: c.management(2), group, [{"tags": {"round": str(n)}}, {"managedBy": str(n)}])
         race(vault, "/certificates/issuers/outside",
              [{"attributes": {"enabled": n % 2 == 0}}, {"credentials": {"account_id": str(n)}},
               {"org_details": {"id": str(n)}}])
@@ -205,6 +220,35 @@ def outdated_previous_values_fail(c):
         for date, seconds in ("exp", 4000000000), ("nbf", 1000):
             https.ask("PATCH", path, {"attributes": {date: seconds}, "previous": {}})
             assert https.send("PATCH", path, {"attributes": {date: None}, "previous": {}})[0] == 412
+
+
+def a_new_version_replaces_only_the_settings_that_were_read(c):
+    def write(method, path, body, tag):
+        return send(c.vault("busy", 3), method, path, body, If_Match=tag)
+
+    def policy(issuer):
+        return {"policy": {"issuer": {"name": issuer}, "key_props": {"kty": "EC", "exportable": True},
+                           "x509_props": {"subject": "CN=x"}}}
+
+    https = c.vault("busy", 2)
+    https.ask("POST", "/keys/aes/create", {"kty": "oct"})
+    https.ask("POST", "/certificates/waits/create", policy("Unknown"))
+    unexportable = {"key_props": {"exportable": False}}
+    for settings, restriction, request in (
+            ("/keys/two", {"key_ops": ["verify"]}, ("POST", "/keys/two/create", {"kty": "EC"})),
+            ("/keys/aes", {"key_ops": ["wrapKey"]}, ("PUT", "/keys/aes", {"key": {"kty": "oct", "k": "A" * 43}})),
+            *((f"/certificates/{name}/policy", unexportable, ("POST", f"/certificates/{name}/create", policy("Self")))
+              for name in ("signed", "waits"))):
+        old = etag_at(c.vault("busy", 2), settings)
+        assert old, settings
+        restricted = https.ask("PATCH", settings, restriction)
+        assert [write(*request, tag) for tag in (old, "*", '"0"')] == [412, 400, 400], settings
+        assert https.ask("GET", settings) == restricted
+        with ThreadPoolExecutor(4) as pool:
+            statuses = sorted(pool.map(lambda tag: write(*request, tag), [etag_at(c.vault("busy", 2), settings)] * 4))
+        assert statuses[0] < 300 and statuses[1:] == [412] * 3, (settings, statuses)
+    assert write("POST", "/keys/absent/create", {"kty": "EC"}, old) == 412
+    assert write("POST", "/certificates/signed/create", policy("Unknown"), old) == 400
 
 
 def rules_restrict(c):
@@ -233,8 +277,9 @@ def main():
         cluster.create()
         cluster.lead(1)
         for test in (a_restore_grants_nothing_that_was_withdrawn, a_withdrawal_during_a_restore_counts,
-                     a_copy_is_as_strict_as_its_original, an_outdated_etag_fails, concurrent_patches_all_stay,
-                     outdated_previous_values_fail, rules_restrict):
+                     a_copy_is_as_strict_as_its_original, a_lost_original_may_have_been_stricter,
+                     an_outdated_etag_fails, concurrent_patches_all_stay, outdated_previous_values_fail,
+                     a_new_version_replaces_only_the_settings_that_were_read, rules_restrict):
             test(cluster)
 
 
