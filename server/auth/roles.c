@@ -183,26 +183,28 @@ static bool any_means(const char *const *entries, size_t n, bool data, const cha
     return false;
 }
 
-/* Returns true if an entry of notActions takes away none of the role's management actions, but
- * matches one of its data actions. Sets *spares if it leaves another one. */
-static bool is_misplaced(const struct kl_role *role, const char *entry, bool *spares)
+/* Returns true if the role lists an action of this kind that the entry matches or, without
+ * `matching`, does not match. */
+static bool lists_action(const struct kl_role *role, bool data, const char *entry, bool matching)
 {
     struct kl_action action;
-    bool misplaced = false;
 
-    *spares = false;
     for (size_t i = 0; kl_action_at(i, &action); i++) {
-        const bool matches = kl_action_matches(entry, action.text);
-
-        if (!action.data && matches && any_covers(role->actions, role->actions_n, action.text)) {
-            return false;
+        if (action.data != data || kl_action_matches(entry, action.text) != matching) {
+            continue;
         }
-        if (action.data && any_covers(role->data_actions, role->data_actions_n, action.text) &&
-            !any_covers(role->not_data_actions, role->not_data_actions_n, action.text)) {
-            *(matches ? &misplaced : spares) = true;
+        if (data ? any_covers(role->data_actions, role->data_actions_n, action.text) &&
+                       !any_covers(role->not_data_actions, role->not_data_actions_n, action.text)
+                 : any_covers(role->actions, role->actions_n, action.text)) {
+            return true;
         }
     }
-    return misplaced;
+    return false;
+}
+
+bool kl_role_misplaces_exclusion(const struct kl_role *role, const char *entry)
+{
+    return !lists_action(role, false, entry, true) && lists_action(role, true, entry, true);
 }
 
 /* Returns true if a misplaced entry of notActions, as earlier releases stored them, matches the data
@@ -210,10 +212,10 @@ static bool is_misplaced(const struct kl_role *role, const char *entry, bool *sp
 static bool any_misplaced(const struct kl_role *role, const char *action)
 {
     for (size_t i = 0; i < role->not_actions_n; i++) {
-        bool spares;
+        const char *entry = role->not_actions[i];
 
-        if (kl_action_matches(role->not_actions[i], action) &&
-            is_misplaced(role, role->not_actions[i], &spares) && spares) {
+        if (kl_action_matches(entry, action) && kl_role_misplaces_exclusion(role, entry) &&
+            lists_action(role, true, entry, false)) {
             return true;
         }
     }
@@ -332,13 +334,6 @@ bool kl_action_at(size_t i, struct kl_action *out)
         *out = (struct kl_action){m->action, "", kl_permission_is_data(m->permission)};
     }
     return i < ACTIONS + METHODS;
-}
-
-bool kl_role_misplaces_exclusion(const struct kl_role *role, const char *entry)
-{
-    bool spares;
-
-    return is_misplaced(role, entry, &spares);
 }
 
 /* Returns the method's index in methods[], or METHODS if the permission alone decides. */
