@@ -151,20 +151,6 @@ static enum verdict judge_version(struct trial *t)
     return ORDINARY;
 }
 
-static bool is_covered(const struct kl_ip_range *range, ProtobufCBinaryData rules)
-{
-    struct kl_bytes rest = kl_bytes_of(rules.data, rules.len);
-    struct kl_ip_rule rule;
-
-    while (kl_ip_rule_next(&rest, &rule)) {
-        if (rule.range.prefix <= range->prefix &&
-            kl_ip_range_contains(&rule.range, &range->first)) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* Returns true if firewall `a` may admit a client that `b` refuses. Both may be NULL. */
 static bool admits_more(const Kluis__Store__Firewall *a, const Kluis__Store__Firewall *b)
 {
@@ -178,7 +164,7 @@ static bool admits_more(const Kluis__Store__Firewall *a, const Kluis__Store__Fir
         return true;
     }
     for (rest = kl_bytes_of(a->ip_rules.data, a->ip_rules.len); kl_ip_rule_next(&rest, &rule);) {
-        if (!is_covered(&rule.range, b->ip_rules)) {
+        if (!kl_ip_rules_cover(kl_bytes_of(b->ip_rules.data, b->ip_rules.len), &rule.range)) {
             return true;
         }
     }
