@@ -82,9 +82,8 @@ KLUIS_API enum kluis_status kluis_vault_backup(struct kluis_client *client, cons
 /* Restores a backup file into an empty vault, and blocks until it is complete. `vault` is NULL
  * for the original name. An existing vault keeps its settings and access policies. A missing
  * vault is created with those of the backup, less the access that the original has withdrawn. If
- * the original is gone, a backup with access policies or firewall rules needs an existing vault or
- * KLUIS_CALL_WITH_ACCESS, and gives KLUIS_NOT_ALLOWED otherwise. All objects
- * become visible together at the end. After a failure, a later call within a day resumes the
+ * the original is gone, the call needs an existing vault or KLUIS_CALL_WITH_ACCESS, and gives
+ * KLUIS_NOT_ALLOWED otherwise. All objects become visible together at the end. After a failure, a later call within a day resumes the
  * restore. Returns KLUIS_NOT_ALLOWED if the vault is not empty, is less protected than the
  * original or is receiving another backup, and a KLUIS_BLOB_* status if the file is truncated,
  * modified or from another subscription or geography. Free *out with kluis_vault_free(); out may

@@ -49,7 +49,8 @@ TEST(backup_keys, every_backup_opens_after_the_cluster_is_lost)
          cluster_dir(s.c));
     cluster_free(lost.c);
     DOES(&s, IMPORT "--file saved/vault/*.recovery --seal-file saved/seal");
-    DOES(&s, "kluis vault restore --file saved/vault/team.vault && kluis vault create -n other");
+    DOES(&s, "kluis vault restore --with-access --file saved/vault/team.vault");
+    DOES(&s, "kluis vault create -n other");
     DOES(&s, IMPORT "--file saved/object/*.recovery --seal-file saved/seal");
     DOES(&s, "kluis secret restore --vault-name other --file saved/object/db");
     SAYS(&s, 0, "hunter2", "kluis secret show --vault-name other --name db --query value");
@@ -281,7 +282,7 @@ TEST(backup_keys, import_keeps_the_effect_of_retiring)
              "kluis operator retire --key-id $(cat first-key) --force --proof-file -");
     SAYS(&s, 0, "has been retired", IMPORT "--file before --directory shares");
     SAYS(&s, 7, "BLOB_GEOGRAPHY", "kluis backup verify first.vault");
-    DOES(&s, "kluis vault restore --file team.vault");
+    DOES(&s, "kluis vault restore --with-access --file team.vault");
     SAYS(&s, 0, "hunter2", "kluis secret show --vault-name team --name db --query value");
 
     /* The two clusters can share a folder. */

@@ -165,7 +165,7 @@ def recovered_vault_group():
         c.kluis("vault resolve --name left --group 1 --discard --proof-file proof")
         c.kluis("vault resolve --name purged --group 1 --keep --proof-file proof")
         c.kluis("vault resolve --name came --group 1 --discard --proof-file proof")
-        until("the restore", lambda: c.succeeds("vault restore --file came.vault --timeout 2"))
+        until("the restore", lambda: c.succeeds("vault restore --file came.vault --with-access --timeout 2"))
         assert c.copies() == {} and all(map(c.serves, ("stays", "left", "purged", "came")))
         c.kluis("vault move --name left --location west")
         c.refuses("secret show --vault-name left --name leaked", NOT_FOUND, "")
@@ -336,7 +336,7 @@ def lost_region():
         assert [region["name"] for region in c.kluis("region list")] == ["west"]
         assert c.serves("moving") and c.kluis("vault list-moves")[0]["phase"] == "failed"
         assert c.kluis(f"role assignment list --assignee {service['appId']}") == []
-        c.kluis("vault restore --file lost.vault")
+        c.kluis("vault restore --file lost.vault --with-access")
         assert c.serves("lost")
         assert c.kluis("operator key-status --wait")["olderRootKeys"] == 0
         c.kluis(revoking_purge)
