@@ -627,12 +627,13 @@ static bool has_etag(const struct wanted *w)
 }
 
 static struct kl_arm_heard update(struct kl_exchange *x, const struct wanted *w,
-                                  const Kluis__V1__Vault **out)
+                                  bool policies_follow, const Kluis__V1__Vault **out)
 {
     Kluis__V1__VaultUpdateRequest r = KLUIS__V1__VAULT_UPDATE_REQUEST__INIT;
     struct kl_arm_heard heard;
 
     r.name = w->now->name;
+    r.policies_follow = policies_follow;
     if (has_etag(w)) {
         r.if_match = w->condition.etag;
     } else if (w->merges) {
@@ -690,7 +691,9 @@ static bool has_same_policies(struct kl_exchange *x, const struct wanted *w)
 static bool apply(struct kl_exchange *x, const struct wanted *w)
 {
     const Kluis__V1__Vault *vault = NULL;
-    struct kl_arm_heard heard = w->now == NULL ? create(x, w, &vault) : update(x, w, &vault);
+    const bool policies_follow = w->has_policies && !has_same_policies(x, w);
+    struct kl_arm_heard heard =
+        w->now == NULL ? create(x, w, &vault) : update(x, w, policies_follow, &vault);
 
     if (heard.status == KL_CONDITION_FAILED && !has_etag(w)) {
         return false;
@@ -703,7 +706,7 @@ static bool apply(struct kl_exchange *x, const struct wanted *w)
         create_failed(x, &heard);
         return true;
     }
-    if (w->has_policies && !has_same_policies(x, w)) {
+    if (policies_follow) {
         heard = set_policies(x, w, vault);
     }
     if (heard.status == KL_CONDITION_FAILED) {

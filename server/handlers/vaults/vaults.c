@@ -398,8 +398,10 @@ enum kl_permission kl_also_of_vault_update(const struct kl_call *call,
 {
     const Kluis__V1__VaultUpdateRequest *req = (const void *)call->request;
 
-    return req->set_role_based && req->role_based != vault->role_based ? KL_PERMISSION_ROLE_ASSIGN
-                                                                       : KL_PERMISSION_NONE;
+    if (req->set_role_based && req->role_based != vault->role_based) {
+        return KL_PERMISSION_ROLE_ASSIGN;
+    }
+    return req->policies_follow ? KL_PERMISSION_VAULT_SET_POLICY : KL_PERMISSION_NONE;
 }
 
 /* Sets *yes if the update switches the vault between RBAC and access policies. An update that
@@ -413,7 +415,7 @@ static enum kl_status changes_model(struct kl_call *call, const Kluis__V1__Vault
         kl_core_vault(&call->read->view, call->arena, req->name, KL_WANT_ANY, &vault);
 
     *yes = req->set_role_based &&
-           (vault == NULL || kl_also_of_vault_update(call, vault) != KL_PERMISSION_NONE);
+           (vault == NULL || kl_also_of_vault_update(call, vault) == KL_PERMISSION_ROLE_ASSIGN);
     /* A missing vault is no error here, because the call may be a retry. */
     return st == KL_VAULT_NOT_FOUND ? KL_OK : st;
 }

@@ -1,11 +1,13 @@
 """test_vault_settings.py KLUISD KLUIS: checks that no restore or outdated write gives back withdrawn access."""
+import json
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from urllib.parse import urlencode
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from access.test_firewall import VAULTS, fails  # noqa: E402
-from three_nodes import Cluster, until  # noqa: E402
+from three_nodes import DOMAIN, Cluster, Https, until  # noqa: E402
 
 GONE, LESS, SAME, LATER = (f"00000000-0000-4000-8000-00000000000{n}" for n in range(1, 5))
 CONFLICT, FORBIDDEN, PARTIAL = 4, 5, 10
@@ -167,6 +169,31 @@ def an_outdated_etag_fails(c):
     assert write("DELETE", "", None, If_Match=old) == 412
 
 
+def a_put_that_may_not_change_policies_changes_nothing(c):
+    c.kluis("vault create --name half --default-action Deny")
+    grant(c, "half", GONE, "get")
+    writer = c.kluis("principal create --name writer")
+    c.kluis("role definition create --role-definition", json.dumps(
+        {"Name": "writer", "Actions": ["Microsoft.KeyVault/vaults/read", "Microsoft.KeyVault/vaults/write"]}))
+    c.kluis(f"role assignment create --role writer --scope / --assignee {writer['appId']}")
+    login = Https("login", c.ports[1]["https"], None).connection
+    form = urlencode({"grant_type": "client_credentials", "client_id": writer["appId"],
+                      "client_secret": writer["password"], "scope": f"https://management.{DOMAIN}/.default"})
+
+    def log_in():
+        login.request("POST", "/adfs/oauth2/token", form, {"Content-Type": "application/x-www-form-urlencoded"})
+        return json.load(login.getresponse()).get("access_token")
+
+    def put(**properties):
+        body = {"location": "west", "properties": {"networkAcls": {"defaultAction": "Allow"}, **properties}}
+        return send(c.management(1), "PUT", f"{VAULTS}/half", body, Authorization=f"Bearer {log_in()}")
+
+    until("a login", log_in)
+    assert put(accessPolicies=[]) == 403
+    assert access(c, "half") == ({GONE: ["get"]}, "Deny", [])
+    assert put() == 200
+
+
 def holds(document, part):
     if not isinstance(part, dict):
         return document == part
@@ -279,7 +306,8 @@ def main():
         for test in (a_restore_grants_nothing_that_was_withdrawn, a_withdrawal_during_a_restore_counts,
                      a_copy_is_as_strict_as_its_original, a_lost_original_may_have_been_stricter,
                      an_outdated_etag_fails, concurrent_patches_all_stay, outdated_previous_values_fail,
-                     a_new_version_replaces_only_the_settings_that_were_read, rules_restrict):
+                     a_new_version_replaces_only_the_settings_that_were_read, rules_restrict,
+                     a_put_that_may_not_change_policies_changes_nothing):
             test(cluster)
 
 
