@@ -626,6 +626,14 @@ static bool has_etag(const struct wanted *w)
     return w->condition.etag != NULL && w->condition.etag[0] != '\0';
 }
 
+/* Returns true if the request turns RBAC off and has access policies. The switch must then be the
+ * last write, or it would put the replaced policies into effect. */
+static bool switches_last(const struct wanted *w)
+{
+    return w->has_policies && w->has_role_based && !w->role_based && w->now != NULL &&
+           w->now->role_based;
+}
+
 static struct kl_arm_heard update(struct kl_exchange *x, const struct wanted *w,
                                   bool policies_follow, const Kluis__V1__Vault **out)
 {
@@ -646,7 +654,8 @@ static struct kl_arm_heard update(struct kl_exchange *x, const struct wanted *w,
     r.n_written = w->has_written ? w->n_written : 0;
     r.written = w->written;
     r.enable_purge_protection = w->purge_protection;
-    r.set_role_based = w->has_role_based;
+    r.switch_follows = switches_last(w);
+    r.set_role_based = w->has_role_based && !r.switch_follows;
     r.role_based = w->has_role_based && w->role_based;
     r.firewall = kl_arm_firewall_needed(w->firewall, w->now) ? w->firewall : NULL;
     heard = kl_arm_call(
@@ -708,6 +717,9 @@ static bool apply(struct kl_exchange *x, const struct wanted *w)
     }
     if (policies_follow) {
         heard = set_policies(x, w, vault);
+    }
+    if (heard.status == KL_OK && switches_last(w)) {
+        heard = update(x, &(struct wanted){.now = vault, .has_role_based = true}, false, &vault);
     }
     if (heard.status == KL_CONDITION_FAILED) {
         kl_arm_condition_failed(x, "The vault changed during this request. Its access policies "

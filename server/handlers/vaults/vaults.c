@@ -398,7 +398,7 @@ enum kl_permission kl_also_of_vault_update(const struct kl_call *call,
 {
     const Kluis__V1__VaultUpdateRequest *req = (const void *)call->request;
 
-    if (req->set_role_based && req->role_based != vault->role_based) {
+    if (req->switch_follows || (req->set_role_based && req->role_based != vault->role_based)) {
         return KL_PERMISSION_ROLE_ASSIGN;
     }
     return req->policies_follow ? KL_PERMISSION_VAULT_SET_POLICY : KL_PERMISSION_NONE;

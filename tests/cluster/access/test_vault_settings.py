@@ -169,13 +169,12 @@ def an_outdated_etag_fails(c):
     assert write("DELETE", "", None, If_Match=old) == 412
 
 
-def a_put_that_may_not_change_policies_changes_nothing(c):
-    c.kluis("vault create --name half --default-action Deny")
-    grant(c, "half", GONE, "get")
-    writer = c.kluis("principal create --name writer")
-    c.kluis("role definition create --role-definition", json.dumps(
-        {"Name": "writer", "Actions": ["Microsoft.KeyVault/vaults/read", "Microsoft.KeyVault/vaults/write"]}))
-    c.kluis(f"role assignment create --role writer --scope / --assignee {writer['appId']}")
+def log_in_writer(c, name, *more_actions):
+    """Returns the authorization of a new principal that may write vaults, but not their access policies."""
+    writer = c.kluis(f"principal create --name {name}")
+    actions = ["Microsoft.KeyVault/vaults/read", "Microsoft.KeyVault/vaults/write", *more_actions]
+    c.kluis("role definition create --role-definition", json.dumps({"Name": name, "Actions": actions}))
+    c.kluis(f"role assignment create --role {name} --scope / --assignee {writer['appId']}")
     login = Https("login", c.ports[1]["https"], None).connection
     form = urlencode({"grant_type": "client_credentials", "client_id": writer["appId"],
                       "client_secret": writer["password"], "scope": f"https://management.{DOMAIN}/.default"})
@@ -184,14 +183,41 @@ def a_put_that_may_not_change_policies_changes_nothing(c):
         login.request("POST", "/adfs/oauth2/token", form, {"Content-Type": "application/x-www-form-urlencoded"})
         return json.load(login.getresponse()).get("access_token")
 
+    return f"Bearer {until('a login', log_in)}"
+
+
+def a_put_that_may_not_change_policies_changes_nothing(c):
     def put(**properties):
         body = {"location": "west", "properties": {"networkAcls": {"defaultAction": "Allow"}, **properties}}
-        return send(c.management(1), "PUT", f"{VAULTS}/half", body, Authorization=f"Bearer {log_in()}")
+        return send(c.management(1), "PUT", f"{VAULTS}/half", body, Authorization=writer)
 
-    until("a login", log_in)
+    c.kluis("vault create --name half --default-action Deny")
+    grant(c, "half", GONE, "get")
+    writer = log_in_writer(c, "writer")
     assert put(accessPolicies=[]) == 403
     assert access(c, "half") == ({GONE: ["get"]}, "Deny", [])
     assert put() == 200
+
+
+def leaving_rbac_revives_no_replaced_policy(c):
+    def patch(policies, **headers):
+        body = {"tags": {"a": "b"}, "properties": {"enableRbacAuthorization": False, "accessPolicies": policies}}
+        return send(c.management(1), "PATCH", f"{VAULTS}/dormant", body, **headers)
+
+    def uses_roles():
+        return c.management(1).ask("GET", f"{VAULTS}/dormant")["properties"]["enableRbacAuthorization"]
+
+    c.kluis("vault create --name dormant")
+    grant(c, "dormant", GONE, "get")
+    c.kluis("vault update --name dormant --enable-rbac-authorization true")
+    policy = {"objectId": SAME, "permissions": {"secrets": ["list"]}}
+    switcher = log_in_writer(c, "switcher", "Microsoft.Authorization/roleAssignments/write")
+    assert patch([policy], Authorization=switcher) == 403 and uses_roles()
+    assert patch([policy], If_Match=etag_of(c, "dormant")) == 200 and not uses_roles()
+    assert access(c, "dormant")[0] == {SAME: ["list"]}
+    c.kluis("vault update --name dormant --enable-rbac-authorization true")
+    unchanged = c.management(1).ask("GET", f"{VAULTS}/dormant")["properties"]["accessPolicies"]
+    assert patch(unchanged) == 200 and not uses_roles()
 
 
 def holds(document, part):
@@ -307,7 +333,7 @@ def main():
                      a_copy_is_as_strict_as_its_original, a_lost_original_may_have_been_stricter,
                      an_outdated_etag_fails, concurrent_patches_all_stay, outdated_previous_values_fail,
                      a_new_version_replaces_only_the_settings_that_were_read, rules_restrict,
-                     a_put_that_may_not_change_policies_changes_nothing):
+                     a_put_that_may_not_change_policies_changes_nothing, leaving_rbac_revives_no_replaced_policy):
             test(cluster)
 
 
