@@ -215,24 +215,36 @@ struct request {
     const Kluis__Store__ItemRecord *record;
 };
 
+/* Returns true if the purged certificate may be this request after its deletion. The id at the end
+ * of that name can differ, so the revocation must list its versions. */
+static bool may_be_kept(const Kluis__Store__ItemRecord *request, const Kluis__Item__Revocation *r)
+{
+    char kept[KL_OBJECT_NAME_MAX + 1];
+
+    kl_core_kept_request_name(request, kept);
+    return r->versions.len != 0 &&
+           strncasecmp(r->name, kept, (size_t)(strrchr(kept, '-') - kept)) == 0;
+}
+
 /* A request is older than the certificate that its merge creates, so it is recognised by its name.
- * In its own vault, the purge ended every earlier request. In a copy, the request must have become
- * one of the purged versions. */
+ * In its own vault, the purge ended every earlier request of that name. In a copy, or under the name
+ * of a deleted request, the request must have become one of the purged versions. */
 static enum kl_status test_request(const struct kl_node_view *node, const void *arg,
                                    const Kluis__Item__Revocation *r, bool *yes)
 {
     const struct request *request = arg;
+    const bool same_name = strcasecmp(r->name, request->record->name) == 0;
     Kluis__Item__CertificateRequest *value = NULL;
     enum kl_status st;
 
     (void)node;
-    if (r->kind != KL_KIND_CERTIFICATE || strcasecmp(r->name, request->record->name) != 0 ||
+    if (r->kind != KL_KIND_CERTIFICATE || !(same_name || may_be_kept(request->record, r)) ||
         strcasecmp(r->subscription, request->head->subscription) != 0 ||
         request->record->created_ms > r->revoked_ms) {
         return KL_OK;
     }
     st = kl_item_unpack(request->arena, request->record, &value);
-    *yes = st == KL_OK && (strcasecmp(r->vault, request->head->vault) == 0 ||
+    *yes = st == KL_OK && ((same_name && strcasecmp(r->vault, request->head->vault) == 0) ||
                            (request->head->time_ms <= r->revoked_ms &&
                             has_version(r, kl_pb_view(value->version_id))));
     return st;

@@ -63,6 +63,16 @@ kluis certificate purge --vault-name third --name wait --with-backups -o none
 kluis vault restore --file again.vault --name fourth -o none
 is '[]' kluis certificate pending list --vault-name fourth -o json
 
+# ---- So does the purge of a deleted request, which earlier backups hold under its first name.
+kluis vault create --name early -o none
+for name in leaked sound; do vault=early gives inProgress .status POST $c/$name/create "$(policy Unknown)"; done
+kluis vault backup --name early --file early.vault -o none
+kluis certificate pending delete --vault-name early --name leaked -o none
+kept=$(kluis certificate list-deleted --vault-name early --query '[0].name')
+kluis certificate purge --vault-name early --name "$kept" --with-backups -o none
+kluis vault restore --file early.vault --name late -o none
+is sound kluis certificate pending list --vault-name late --query '[].name' -o tsv
+
 # ---- A purge frees the name.
 gives inProgress .status POST $c/gone/create "$(policy Unknown)"
 gives 'inProgress true' '"\(.status) \(.cancellation_requested)"' PATCH $c/gone/pending '{"cancellation_requested":true}'
