@@ -189,16 +189,16 @@ static enum kl_status dev_ca(const struct kl_dev_options *o, char *err, size_t e
     const bool complete = has_file(dir, "node", ".crt") && has_file(dir, https_files(o), ".crt");
     enum kl_status st;
 
-    if (!has_file(dir, "ca", ".crt")) {
-        return kl_ca_create(dir, dev_cluster, CERT_DAYS, err, err_len);
+    if (has_file(dir, "ca", ".crt")) {
+        if (complete || has_file(dir, "ca", ".key") || !kl_ca_was_made_for(dir, dev_cluster)) {
+            return KL_OK;
+        }
+        kl_log(
+            KL_LOG_WARN, "main",
+            "the node needs another certificate, so it replaces its CA; clients that have a copy "
+            "of ca.crt must trust the new one dir=%s",
+            dir);
     }
-    if (complete || has_file(dir, "ca", ".key") || !kl_ca_was_made_for(dir, dev_cluster)) {
-        return KL_OK;
-    }
-    kl_log(KL_LOG_WARN, "main",
-           "the node needs another certificate, so it replaces its CA; clients that have a copy of "
-           "ca.crt must trust the new one dir=%s",
-           dir);
     st = set_certificates_aside(dir, err, err_len);
     return st == KL_OK ? kl_ca_create(dir, dev_cluster, CERT_DAYS, err, err_len) : st;
 }

@@ -102,6 +102,11 @@ grep -q 'replaces its CA' log || fail "no warning: $(cat log)"
 openssl verify -CAfile "$home/ca.crt" "$home/https.crt" >/dev/null
 is 'kluis-dev kluis-dev-service kluis-dev2' names
 
+# ---- a missing CA brings new certificates
+rm "$home/ca.crt"
+restart
+openssl verify -CAfile "$home/ca.crt" "$home"/{node,https}.crt >/dev/null
+
 # ---- the folder of a real CA is left alone, even if its cluster is called dev
 "$kluisd" --make-ca real --cluster dev >/dev/null
 refused 3 'would delete that key' "$kluisd" --dev --dir real
