@@ -57,10 +57,9 @@ static const struct kl_cli_hint general_hints[] = {
     {KLUIS_BLOB_SUBSCRIPTION,
      "restore into a vault of the subscription that the backup was made in"},
     {KLUIS_BLOB_GEOGRAPHY,
-     "you need a cluster of the backup's geography, the recovery file of the cluster that "
-     "made the backup (cluster-ID.recovery, beside the backup), and "
-     "that cluster's seal: run kluis operator import-recovery. Without a recovery file, "
-     "use that cluster's geography_key_file or a cluster backup that holds the key. A key "
+     "in a cluster of the backup's geography, run kluis operator import-recovery with the "
+     "other cluster's seal, and its recovery file (cluster-ID.recovery) or the backup. If "
+     "that fails, use its geography_key_file or a cluster backup that holds the key. A key "
      "that was retired here cannot be imported"},
     {KLUIS_OK, NULL},
 };

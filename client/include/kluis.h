@@ -294,12 +294,12 @@ struct kluis_blob {
     size_t len;
     uint32_t version_count;
     /*
-     * The cluster's recovery file, without which the backup is lost with the cluster. Store it with
-     * the backup. Its length is 0 if the node runs an earlier release.
+     * The cluster's recovery file, with all backup keys. From feature level 20 on, `data` carries
+     * its own key and does not need it. Its length is 0 if the node runs an earlier release.
      */
     uint8_t *recovery_file;
     size_t recovery_file_len;
-    bool key_saved; /* The cluster knows of an outside copy of the backup's key. */
+    bool key_saved; /* The backup carries its key, or the cluster knows of an outside copy. */
 };
 
 /* Wipes and frees the backup of an object. Accepts NULL. */

@@ -72,8 +72,8 @@ struct kluis_backup_options { /* NULL or all zero selects the defaults. */
  * is in PATH.part. A later call for the same vault within an hour resumes that file; the backup
  * then still reflects the time of the first call. Returns KLUIS_ALREADY_EXISTS or KLUIS_IO for
  * problems with the files, and KLUIS_EXHAUSTED if too many backups are in progress in the
- * vault's Raft group. Free *out with kluis_backup_free(); out may be NULL. Another cluster also
- * needs the recovery file, which kluis operator export-recovery writes. */
+ * vault's Raft group. Free *out with kluis_backup_free(); out may be NULL. The file carries its
+ * key, wrapped by the seal; another cluster takes it with kluis operator import-recovery. */
 KLUIS_API enum kluis_status kluis_vault_backup(struct kluis_client *client, const char *vault,
                                                const char *path,
                                                const struct kluis_backup_options *options,

@@ -5,7 +5,7 @@
  *
  *   offset  size  head
  *        0     8  "KLUISVLT"
- *        8     4  format: 1
+ *        8     4  format: 1, or 257 if the backup carries its key
  *       12     4  zero
  *       16    16  id of the backup, random
  *       32    16  fingerprint of the geography root
@@ -22,6 +22,9 @@
  *        8    12  nonce, random
  *       20     n  ciphertext
  *     20+n    16  tag
+ *
+ * A carried key (recovery_file.h) precedes the first part's ciphertext as associated data. It counts
+ * towards n, so clients of earlier releases write and restore such a backup like any other.
  *
  * In a cluster backup (kluis cluster backup), each Raft group has the same form, with the magic
  * "KLUISGRP", "group-N" as the vault name, and the cluster's own subscription. The file contains

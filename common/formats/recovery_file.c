@@ -1,6 +1,7 @@
 /* Parses and compares recovery files, whose layout is described in recovery_file.h. */
 #include "common/formats/recovery_file.h"
 
+#include "common/formats/archive.h"
 #include "common/names.h"
 
 enum {
@@ -52,6 +53,24 @@ enum kl_status kl_recovery_parse(struct kl_bytes bytes, struct kl_recovery_file 
     file.tag = p + body_len;
     *out = file;
     return KL_OK;
+}
+
+struct kl_bytes kl_recovery_within(struct kl_bytes start)
+{
+    size_t at;
+
+    if (start.len < AT_KEYS_N || (kl_get_be32(start.ptr + AT_FORMAT) & KL_CARRIES_KEY) == 0) {
+        return start;
+    }
+    at = memcmp(start.ptr, KL_ARCHIVE_MAGIC, MAGIC_LEN) == 0
+             ? KL_ARCHIVE_HEAD_LEN + KL_ARCHIVE_PART_HEAD
+             : KL_CARRIED_KEY_AT_BLOB;
+    if (start.len < at) {
+        return start;
+    }
+    start.len -= at;
+    return kl_bytes_of(start.ptr + at,
+                       start.len < KL_CARRIED_KEY_LEN ? start.len : KL_CARRIED_KEY_LEN);
 }
 
 static bool has_id(const uint8_t *list, size_t n, size_t stride, const uint8_t *id)

@@ -19,6 +19,9 @@
  *
  * The same keyring always gives the same bytes. This header only parses the file. Writing it and
  * checking its tag need the seal (server/crypto/backup/recovery.h).
+ *
+ * From feature level 20 on, the backup of a vault or an object carries a recovery file with only
+ * its own key, because clients such as Azure's store nothing but the backup.
  */
 #ifndef KL_FORMATS_RECOVERY_FILE_H
 #define KL_FORMATS_RECOVERY_FILE_H
@@ -39,6 +42,9 @@ enum {
     KL_RECOVERY_KEYS_MAX = 1 + KL_GEOGRAPHY_OLDER_MAX,
     KL_RECOVERY_FILE_MAX = KL_RECOVERY_HEAD_LEN + KL_RECOVERY_KEYS_MAX * KL_RECOVERY_KEY_LEN +
                            KL_GEOGRAPHY_RETIRED_MAX * KL_ID_LEN + KL_RECOVERY_TAG_LEN,
+    KL_CARRIED_KEY_LEN = KL_RECOVERY_HEAD_LEN + KL_RECOVERY_KEY_LEN + KL_RECOVERY_TAG_LEN,
+    KL_CARRIES_KEY = 256,         /* Added to the format number of a backup that carries its key. */
+    KL_CARRIED_KEY_AT_BLOB = 356, /* The offset of the key in the backup of an object. */
 };
 
 /* The pointers are borrowed from the parsed bytes. Nothing here has been authenticated. */
@@ -58,6 +64,10 @@ struct kl_recovery_file {
 /* Returns KL_BLOB_MALFORMED for anything but a recovery file, KL_BLOB_FORMAT for one of another
  * format, and KL_BLOB_TRUNCATED for one that is too short. */
 KL_MUST_USE enum kl_status kl_recovery_parse(struct kl_bytes bytes, struct kl_recovery_file *out);
+
+/* Returns the recovery file that a backup carries, given the start of that backup. Returns any
+ * other bytes unchanged. */
+struct kl_bytes kl_recovery_within(struct kl_bytes start);
 
 /* Returns the id of key number i. The wrapped key follows it. */
 static inline const uint8_t *kl_recovery_key(const struct kl_recovery_file *file, size_t i)

@@ -113,6 +113,23 @@ int kl_cli_recovery_store(struct kl_cli *cli, const char *dir, struct kl_bytes b
 
 /* ---- the cluster ---- */
 
+/* Sends a recovery export request, authorised by the permission to back up `vault`, or by
+ * cluster/backup if `vault` is NULL. The caller frees *out with kl_pb_wipe_free(). */
+static enum kluis_status ask_export(struct kl_cli *cli, const char *vault,
+                                    Kluis__V1__RecoveryExportRequest *request, uint32_t timeout_ms,
+                                    Kluis__V1__RecoveryExportResponse **out)
+{
+    void *response = NULL;
+    enum kluis_status st;
+
+    request->vault = kl_cli_pb(vault);
+    st =
+        kl_cli_rpc(cli, vault == NULL ? KL_RPC(Recovery, Export) : KL_RPC(Recovery, ExportForVault),
+                   request, NULL, timeout_ms, &response);
+    *out = response;
+    return st;
+}
+
 /* Records in the cluster that the keys in an earlier response have been saved. A failure is
  * ignored, because it only causes an unnecessary warning later. */
 static void report_saved(struct kl_cli *cli, const char *vault,
@@ -123,7 +140,7 @@ static void report_saved(struct kl_cli *cli, const char *vault,
 
     if (!earlier->saved) {
         request.saved_state = earlier->state;
-        (void)kl_cli_recovery_ask(cli, vault, &request, kl_cli_probe_ms(cli), &r);
+        (void)ask_export(cli, vault, &request, kl_cli_probe_ms(cli), &r);
         kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
     }
 }
@@ -139,7 +156,7 @@ static int fetch_and_store(struct kl_cli *cli, const char *vault, const char *di
 
     *path = NULL;
     request.with_file = true;
-    st = kl_cli_recovery_ask(cli, vault, &request, 0, &r);
+    st = ask_export(cli, vault, &request, 0, &r);
     if (st == KLUIS_UNIMPLEMENTED) {
         return kl_cli_complain(cli, vault == NULL ? KL_CLI_CONFLICT : KL_CLI_OK,
                                "no recovery file was written, because a node runs an older "
@@ -209,8 +226,7 @@ int kl_cli_cluster_backup_and_report(struct kl_cli *cli)
 {
     Kluis__V1__RecoveryExportRequest request = KLUIS__V1__RECOVERY_EXPORT_REQUEST__INIT;
     Kluis__V1__RecoveryExportResponse *before = NULL;
-    const enum kluis_status st =
-        kl_cli_recovery_ask(cli, NULL, &request, kl_cli_probe_ms(cli), &before);
+    const enum kluis_status st = ask_export(cli, NULL, &request, kl_cli_probe_ms(cli), &before);
     const int code = kl_cli_cluster_backup(cli);
 
     if (st == KLUIS_OK && code == KL_CLI_OK) {

@@ -51,15 +51,6 @@ enum kluis_status kl_cli_moves_get(struct kl_cli *cli, uint32_t timeout_ms,
 json_t *kl_cli_moves_json(const Kluis__V1__MoveListResponse *list);
 void kl_cli_moves_table(FILE *out, const json_t *moves);
 
-/* ---- recovery_state.c ---- */
-/* Sends a recovery export request, authorised by the permission to back up `vault`, or by
- * cluster/backup if `vault` is NULL. The caller frees *out with kl_pb_wipe_free(). */
-enum kluis_status kl_cli_recovery_ask(struct kl_cli *cli, const char *vault,
-                                      Kluis__V1__RecoveryExportRequest *request,
-                                      uint32_t timeout_ms, Kluis__V1__RecoveryExportResponse **out);
-/* Warns if the current backup key has no copy outside the cluster. Needs cluster/backup. */
-void kl_cli_recovery_warn(struct kl_cli *cli);
-
 /* ---- seal.c ---- */
 /* Reads the operator token that --proof-file names. Returns the exit code. */
 int kl_cli_read_proof(struct kl_cli *cli, const char **out);

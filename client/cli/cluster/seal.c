@@ -596,9 +596,6 @@ int kl_cli_operator_rotate_root(struct kl_cli *cli)
     if (code != KL_CLI_OK) {
         return code;
     }
-    if (request.backup_key) {
-        kl_cli_recovery_warn(cli);
-    }
     return request.backup_key || cli->args.given[KL_OPT_NO_WAIT] ? show_changed_keys(cli)
                                                                  : show_keys(cli, true);
 }
@@ -669,8 +666,9 @@ int kl_cli_operator_retire(struct kl_cli *cli)
     }
     (void)kl_cli_complain(
         cli, KL_CLI_OK,
-        "the key is retired. Older copies of the recovery file and older cluster "
-        "backups still hold it: destroy them. Write the recovery file again: " REWRITTEN_BY);
+        "the key is retired. Older copies of the recovery file, older cluster backups and the "
+        "backups that it encrypted still hold it: destroy them. Write the recovery file "
+        "again: " REWRITTEN_BY);
     return show_changed_keys(cli);
 }
 
@@ -704,20 +702,21 @@ static int read_import(struct kl_cli *cli, Kluis__V1__RecoveryImportRequest *req
     const char *proof = NULL;
     const char *seal = "";
     enum kl_status st;
-    int code = kl_cli_read(cli, path, KL_RECOVERY_FILE_MAX, "recovery file", &request->file.data,
-                           &request->file.len);
+    int code = kl_cli_read_start(cli, path, KL_RECOVERY_FILE_MAX, "recovery file",
+                                 &request->file.data, &request->file.len);
 
     if (code != KL_CLI_OK) {
         return code;
     }
-    st = kl_recovery_parse(kl_bytes_of(request->file.data, request->file.len), file);
+    request->file = kl_pb_data(kl_recovery_within(kl_pb_view(request->file)));
+    st = kl_recovery_parse(kl_pb_view(request->file), file);
     if (st != KL_OK) {
-        return kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s %s", path,
-                               st == KL_BLOB_FORMAT
-                                   ? "was written by a newer release; import it with that release"
-                               : st == KL_BLOB_TRUNCATED
-                                   ? "is incomplete; use another copy"
-                                   : "is not a recovery file; those are named cluster-ID.recovery");
+        return kl_cli_complain(
+            cli, KL_CLI_BAD_INPUT, "%s %s", path,
+            st == KL_BLOB_FORMAT ? "was written by a newer release; import it with that release"
+            : st == KL_BLOB_TRUNCATED ? "is incomplete; use another copy"
+                                      : "is not a recovery file, or a backup that carries its key; "
+                                        "give a file named cluster-ID.recovery");
     }
     code = kl_cli_read_proof(cli, &proof);
     if (code == KL_CLI_OK && a->given[KL_OPT_SEAL_FILE]) {

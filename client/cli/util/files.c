@@ -19,8 +19,8 @@
 
 enum { READ_STEP = 65536 };
 
-static int read_all(struct kl_cli *cli, FILE *in, const char *path, size_t max, const char *what,
-                    struct kl_buf *out)
+static int read_up_to(struct kl_cli *cli, FILE *in, const char *path, size_t max,
+                      struct kl_buf *out)
 {
     for (;;) {
         size_t want = max + 1 - out->len;
@@ -33,23 +33,18 @@ static int read_all(struct kl_cli *cli, FILE *in, const char *path, size_t max, 
         }
         n = fread(at, 1, want, in);
         out->len -= want - n;
-        if (out->len > max) {
-            return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
-                                   "TOO_LARGE: %s: the %s may have at most %zu bytes", path, what,
-                                   max);
-        }
         if (ferror(in)) {
             return kl_cli_complain(cli, KL_CLI_LOCAL_IO, "cannot read %s: %s", path,
                                    strerror(errno));
         }
-        if (n == 0) {
+        if (n == 0 || out->len > max) {
             return KL_CLI_OK;
         }
     }
 }
 
-int kl_cli_read(struct kl_cli *cli, const char *path, size_t max, const char *what, uint8_t **out,
-                size_t *out_len)
+int kl_cli_read_start(struct kl_cli *cli, const char *path, size_t max, const char *what,
+                      uint8_t **out, size_t *out_len)
 {
     bool std = strcmp(path, "-") == 0;
     FILE *in = std ? cli->world->in : fopen(path, "re");
@@ -64,7 +59,7 @@ int kl_cli_read(struct kl_cli *cli, const char *path, size_t max, const char *wh
         /* Disables buffering, so that no copy of a secret remains in a stdio buffer. */
         (void)setvbuf(in, NULL, _IONBF, 0);
     }
-    code = read_all(cli, in, std ? "standard input" : path, max, what, &bytes);
+    code = read_up_to(cli, in, std ? "standard input" : path, max, &bytes);
     if (code == KL_CLI_OK) {
         *out = (uint8_t *)kl_cli_copy_text(cli, bytes.len == 0 ? "" : (const char *)bytes.ptr,
                                            bytes.len);
@@ -75,6 +70,26 @@ int kl_cli_read(struct kl_cli *cli, const char *path, size_t max, const char *wh
         (void)fclose(in);
     }
     return code;
+}
+
+int kl_cli_read(struct kl_cli *cli, const char *path, size_t max, const char *what, uint8_t **out,
+                size_t *out_len)
+{
+    uint8_t *bytes = NULL;
+    size_t n = 0;
+    const int code = kl_cli_read_start(cli, path, max, what, &bytes, &n);
+
+    if (code != KL_CLI_OK) {
+        return code;
+    }
+    if (n > max) {
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                               "TOO_LARGE: %s: the %s may have at most %zu bytes",
+                               strcmp(path, "-") == 0 ? "standard input" : path, what, max);
+    }
+    *out = bytes;
+    *out_len = n;
+    return KL_CLI_OK;
 }
 
 int kl_cli_follow(struct kl_cli *cli, const char *path, const char **out)

@@ -158,6 +158,9 @@ struct kl_cli_access kl_cli_file_access(const struct kl_cli *cli);
  * KL_CLI_BAD_INPUT if the file exceeds `max` bytes. `what` names the content in messages. */
 int kl_cli_read(struct kl_cli *cli, const char *path, size_t max, const char *what, uint8_t **out,
                 size_t *out_len);
+/* Works like kl_cli_read(), but returns the first `max` + 1 bytes of a longer file. */
+int kl_cli_read_start(struct kl_cli *cli, const char *path, size_t max, const char *what,
+                      uint8_t **out, size_t *out_len);
 /* Reports an error if the file exists and `force` is false, or if it is not a regular file. */
 int kl_cli_may_write(struct kl_cli *cli, const char *path, bool force);
 /* Sets *out to the target of `path`, following only symbolic links that are safe to follow. */

@@ -3,6 +3,7 @@
 
 #include "common/alloc.h"
 #include "common/arena.h"
+#include "common/formats/recovery_file.h"
 #include "common/names.h"
 #include "server/crypto/keyring/ring.h"
 
@@ -12,6 +13,7 @@
 
 enum {
     FORMAT = 1,
+    FORMAT_WITH_KEY = FORMAT + KL_CARRIES_KEY,
     MAGIC_LEN = 8,
     SALT_LEN = 32,
     AT_FORMAT = 8,
@@ -111,7 +113,7 @@ enum kl_status kl_archive_new(struct kl_keyring *ring, const struct kl_archive_h
            : head->of_group     ? KL_ARCHIVE_GROUP
                                 : KL_ARCHIVE_MAGIC,
            MAGIC_LEN);
-    kl_put_be32(out + AT_FORMAT, FORMAT);
+    kl_put_be32(out + AT_FORMAT, head->carries_key ? FORMAT_WITH_KEY : FORMAT);
     memcpy(out + AT_ID, head->id, KL_ID_LEN);
     if (head->base_root != 0) {
         kl_put_be32(out + AT_ROOT_ID, head->base_root);
@@ -156,6 +158,7 @@ static bool get_text(const uint8_t *p, size_t len, char *out)
 enum kl_status kl_archive_peek(struct kl_bytes in, struct kl_archive_head *head)
 {
     const size_t n = in.len < MAGIC_LEN ? in.len : MAGIC_LEN;
+    const uint32_t format = in.len < AT_ZERO ? FORMAT : kl_get_be32(in.ptr + AT_FORMAT);
     char vault[VAULT_LEN + 1];
 
     if (n == 0 || (!kl_bytes_eq(kl_bytes_of(in.ptr, n), kl_bytes_of(KL_ARCHIVE_MAGIC, n)) &&
@@ -163,7 +166,7 @@ enum kl_status kl_archive_peek(struct kl_bytes in, struct kl_archive_head *head)
                    !kl_bytes_eq(kl_bytes_of(in.ptr, n), kl_bytes_of(KL_ARCHIVE_GROUP, n)))) {
         return KL_BLOB_MALFORMED;
     }
-    if (in.len >= AT_ZERO && kl_get_be32(in.ptr + AT_FORMAT) != FORMAT) {
+    if (format != FORMAT && format != FORMAT_WITH_KEY) {
         return KL_BLOB_FORMAT;
     }
     if (in.len != KL_ARCHIVE_HEAD_LEN) {
@@ -173,6 +176,7 @@ enum kl_status kl_archive_peek(struct kl_bytes in, struct kl_archive_head *head)
                                      .base_root =
                                          is_base(in.ptr) ? kl_get_be32(in.ptr + AT_ROOT_ID) : 0,
                                      .cluster_tag = kl_get_be32(in.ptr + AT_SALT),
+                                     .carries_key = format == FORMAT_WITH_KEY,
                                      .index = kl_get_be64(in.ptr + AT_INDEX),
                                      .time_ms = kl_get_be64(in.ptr + AT_TIME)};
     memcpy(head->id, in.ptr + AT_ID, KL_ID_LEN);
@@ -249,13 +253,20 @@ enum kl_status kl_backup_add_record(struct kl_buf *plain, struct kl_bytes key,
     return st == KL_OK ? kl_pb_pack(&record.base, plain) : st;
 }
 
-static void bind_part(const struct kl_archive *a, const struct kl_archive_place *place, bool last,
-                      uint8_t out[BINDING_LEN])
+size_t kl_archive_carried_len(const struct kl_archive *a, const struct kl_archive_place *place)
+{
+    return a->head.carries_key && place->number == 0 ? KL_CARRIED_KEY_LEN : 0;
+}
+
+/* Writes the associated data of a part, which ends with any carried key. */
+static void bind_part(const struct kl_archive *a, const struct kl_archive_place *place,
+                      const uint8_t *part, uint8_t out[BINDING_LEN + KL_CARRIED_KEY_LEN])
 {
     memcpy(out, a->tag, KL_TAG_LEN);
     memcpy(out + KL_TAG_LEN, place->before, KL_TAG_LEN);
     kl_put_be64(out + 2 * (size_t)KL_TAG_LEN, place->number);
-    kl_put_be32(out + 2 * (size_t)KL_TAG_LEN + 8, last ? 1 : 0);
+    kl_put_be32(out + 2 * (size_t)KL_TAG_LEN + 8, kl_archive_part_is_last(part) ? 1 : 0);
+    memcpy(out + BINDING_LEN, part + KL_ARCHIVE_PART_HEAD, kl_archive_carried_len(a, place));
 }
 
 static void move_on(struct kl_archive_place *place, const uint8_t *tag)
@@ -267,10 +278,12 @@ static void move_on(struct kl_archive_place *place, const uint8_t *tag)
 enum kl_status kl_archive_put(const struct kl_archive *a, struct kl_archive_place *place, bool last,
                               struct kl_bytes plain, struct kl_buf *out)
 {
-    uint8_t binding[BINDING_LEN];
+    uint8_t binding[BINDING_LEN + KL_CARRIED_KEY_LEN];
+    const size_t carried = kl_archive_carried_len(a, place);
     const size_t before = out->len;
     uint8_t *p = NULL;
-    enum kl_status st = plain.len == 0 || plain.len > KL_ARCHIVE_PLAIN_MAX ? KL_TOO_LARGE : KL_OK;
+    enum kl_status st =
+        plain.len <= carried || plain.len > KL_ARCHIVE_PLAIN_MAX ? KL_TOO_LARGE : KL_OK;
 
     st = st == KL_OK ? kl_buf_grow(out, KL_ARCHIVE_PART_HEAD + plain.len + KL_TAG_LEN, &p) : st;
     if (st != KL_OK) {
@@ -278,11 +291,14 @@ enum kl_status kl_archive_put(const struct kl_archive *a, struct kl_archive_plac
     }
     kl_put_be32(p, (uint32_t)plain.len);
     kl_put_be32(p + 4, last ? 1 : 0);
-    bind_part(a, place, last, binding);
+    memcpy(p + KL_ARCHIVE_PART_HEAD, plain.ptr, carried);
+    bind_part(a, place, p, binding);
     st = a->ring->entropy.fill(a->ring->entropy.ctx, p + PART_AT_NONCE, KL_NONCE_LEN);
     st = st == KL_OK ? kl_aead_seal(a->ring->cipher, a->keys.parts, p + PART_AT_NONCE,
-                                    kl_bytes_of(binding, sizeof binding), plain,
-                                    p + KL_ARCHIVE_PART_HEAD, p + KL_ARCHIVE_PART_HEAD + plain.len)
+                                    kl_bytes_of(binding, BINDING_LEN + carried),
+                                    kl_bytes_of(plain.ptr + carried, plain.len - carried),
+                                    p + KL_ARCHIVE_PART_HEAD + carried,
+                                    p + KL_ARCHIVE_PART_HEAD + plain.len)
                      : st;
     if (st != KL_OK) {
         kl_wipe(p, out->len - before);
@@ -298,24 +314,25 @@ enum kl_status kl_archive_get(const struct kl_archive *a, struct kl_archive_plac
 {
     const size_t len = part.len < KL_ARCHIVE_PART_HEAD ? 0 : kl_archive_part_len(part.ptr);
     const size_t n = len - KL_ARCHIVE_PART_HEAD - KL_TAG_LEN;
-    uint8_t binding[BINDING_LEN];
+    const size_t carried = kl_archive_carried_len(a, place);
+    uint8_t binding[BINDING_LEN + KL_CARRIED_KEY_LEN];
     uint8_t *p = NULL;
     enum kl_status st;
 
-    if (len == 0 || part.len != len) {
+    if (len == 0 || part.len != len || n <= carried) {
         return part.len < KL_ARCHIVE_PART_HEAD || part.len < len ? KL_BLOB_TRUNCATED
                                                                  : KL_BLOB_TAMPERED;
     }
     *last = kl_archive_part_is_last(part.ptr);
-    bind_part(a, place, *last, binding);
+    bind_part(a, place, part.ptr, binding);
     kl_buf_clear(plain);
-    st = kl_buf_grow(plain, n, &p);
+    st = kl_buf_grow(plain, n - carried, &p);
     if (st != KL_OK) {
         return st;
     }
     if (kl_aead_open(a->ring->cipher, a->keys.parts, part.ptr + PART_AT_NONCE,
-                     kl_bytes_of(binding, sizeof binding),
-                     kl_bytes_of(part.ptr + KL_ARCHIVE_PART_HEAD, n),
+                     kl_bytes_of(binding, BINDING_LEN + carried),
+                     kl_bytes_of(part.ptr + KL_ARCHIVE_PART_HEAD + carried, n - carried),
                      part.ptr + KL_ARCHIVE_PART_HEAD + n, p) != KL_OK) {
         kl_buf_clear(plain);
         return KL_BLOB_TAMPERED;

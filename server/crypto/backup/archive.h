@@ -25,6 +25,7 @@ struct kl_archive_head {
     uint64_t index, time_ms;
     /* Identifies the cluster that wrote the backup. If 0 was written, a random number is read. */
     uint32_t cluster_tag;
+    bool carries_key; /* The first part holds the backup's key, wrapped by the seal. */
 };
 
 struct kl_archive; /* Holds the derived keys of one backup. */
@@ -50,7 +51,10 @@ struct kl_archive_place {
     uint8_t
         before[KL_ARCHIVE_TAG_LEN]; /* The tag that precedes this part; updated after each part. */
 };
-/* Encrypts a part, appends it to *out and advances *place. */
+/* Returns the length of the carried key in the part at this place, or 0. */
+size_t kl_archive_carried_len(const struct kl_archive *a, const struct kl_archive_place *place);
+/* Encrypts a part, appends it to *out and advances *place. `plain` begins with any carried key,
+ * which is not encrypted again, and which kl_archive_get() leaves out. */
 KL_MUST_USE enum kl_status kl_archive_put(const struct kl_archive *a,
                                           struct kl_archive_place *place, bool last,
                                           struct kl_bytes plain, struct kl_buf *out);

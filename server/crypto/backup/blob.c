@@ -4,7 +4,7 @@
  *   offset  size  field
  *        0     8  "KLUISBAK"
  *        8     4  format: 1 for secrets, 2 for keys and certificates, 3 like 2 with an HSM key,
- *                 4 like 2 or 3 with fields of feature level 12
+ *                 4 like 2 or 3 with fields of feature level 12; plus 256 if the blob carries its key
  *       12     4  kind of the object
  *       16     8  bytes of the whole blob
  *       24     4  number of chunks, c
@@ -20,7 +20,8 @@
  *      176    36  subscription, lower case
  *      212   128  name of the object
  *      340    16  tag over bytes 0..339
- *      356        c chunks: ciphertext, then a tag of 16; all of KL_BLOB_CHUNK_MAX plaintext bytes
+ *      356   232  the carried key (common/formats/recovery_file.h), if the format says so
+ *        .        c chunks: ciphertext, then a tag of 16; all of KL_BLOB_CHUNK_MAX plaintext bytes
  *                 but the last, which has what is left (at least one)
  *
  * Inside the chunks, from format 2 on, first:
@@ -36,11 +37,11 @@
  *
  * HKDF-SHA256 derives two AES-256-GCM keys, one for the header and one for the chunks. Its key is
  * the geography root and its salt is the salt above. Its info is "kluis backup 1", followed by the
- * geography and the subscription, padded as in the header. The salt makes the keys unique to each
- * blob, so nonces are counters. The header's nonce is 0. A chunk's nonce is 4 bytes that are 1 for
- * the last chunk and otherwise 0, then its index in 8 bytes. A chunk's associated data is the
- * header's tag, its index (4), the chunk count (4) and a final flag (1), so chunks cannot be
- * reordered, dropped or moved to another blob.
+ * geography and the subscription, padded as in the header, and by any carried key. The salt makes
+ * the keys unique to each blob, so nonces are counters. The header's nonce is 0. A chunk's nonce is
+ * 4 bytes that are 1 for the last chunk and otherwise 0, then its index in 8 bytes. A chunk's
+ * associated data is the header's tag, its index (4), the chunk count (4) and a final flag (1), so
+ * chunks cannot be reordered, dropped or moved to another blob.
  *
  * All header fields have fixed offsets, so the reader finds the tag without trusting any of them.
  * The keys are derived from the geography and subscription in the header. If those were modified,
@@ -51,6 +52,7 @@
 #include "server/crypto/backup/blob.h"
 
 #include "common/alloc.h"
+#include "common/formats/recovery_file.h"
 #include "common/names.h"
 #include "server/crypto/keyring/ring.h"
 
@@ -91,6 +93,7 @@ enum {
 
 static_assert(GEOGRAPHY_LEN >= KL_LOCATION_MAX && NAME_LEN >= KL_OBJECT_NAME_MAX,
               "names must fit their header fields");
+static_assert((int)HEAD_LEN == (int)KL_CARRIED_KEY_AT_BLOB, "the carried key follows the header");
 
 static const char magic[] = "KLUISBAK";
 /* The two zeros are also the high bytes of the 8-byte timestamp. */
@@ -118,17 +121,26 @@ struct kl_blob_reader {
 
 /* ---- shared by writer and reader ---- */
 
-static enum kl_status derive(const struct kl_keyring *ring, const uint8_t head[HEAD_LEN],
+/* Returns the length of the key that follows this header, or 0. */
+static size_t carried_len(const uint8_t *head)
+{
+    return (kl_get_be32(head + AT_FORMAT) & KL_CARRIES_KEY) != 0 ? KL_CARRIED_KEY_LEN : 0;
+}
+
+/* `head` includes the carried key. */
+static enum kl_status derive(const struct kl_keyring *ring, const uint8_t *head,
                              struct blob_keys *keys)
 {
-    uint8_t info[sizeof key_info - 1 + GEOGRAPHY_LEN + SUBSCRIPTION_LEN];
+    enum { AT_CARRIED = sizeof key_info - 1 + GEOGRAPHY_LEN + SUBSCRIPTION_LEN };
+    uint8_t info[AT_CARRIED + KL_CARRIED_KEY_LEN];
 
     memcpy(info, key_info, sizeof key_info - 1);
     memcpy(info + sizeof key_info - 1, head + AT_GEOGRAPHY, GEOGRAPHY_LEN + SUBSCRIPTION_LEN);
+    memcpy(info + AT_CARRIED, head + HEAD_LEN, carried_len(head));
     static_assert(sizeof *keys == (size_t)2 * KL_KEY_LEN, "no padding between the keys");
     return kl_hkdf(kl_bytes_of(kl_ring_geography_root(ring, head + AT_ROOT_ID), KL_KEY_LEN),
-                   kl_bytes_of(head + AT_SALT, SALT_LEN), kl_bytes_of(info, sizeof info),
-                   keys->head, sizeof *keys);
+                   kl_bytes_of(head + AT_SALT, SALT_LEN),
+                   kl_bytes_of(info, AT_CARRIED + carried_len(head)), keys->head, sizeof *keys);
 }
 
 static void chunk_binding(const uint8_t *head, uint32_t index, uint32_t count,
@@ -149,9 +161,11 @@ static size_t chunk_count(size_t plain_len)
     return (plain_len + KL_BLOB_CHUNK_MAX - 1) / KL_BLOB_CHUNK_MAX;
 }
 
-static size_t blob_len(size_t plain_len)
+static size_t blob_len(const struct kl_blob_writer *w, size_t plain_len)
 {
-    return HEAD_LEN + plain_len + chunk_count(plain_len) * KL_TAG_LEN;
+    const size_t carried = w->head.carried_key != NULL ? KL_CARRIED_KEY_LEN : 0;
+
+    return HEAD_LEN + carried + plain_len + chunk_count(plain_len) * KL_TAG_LEN;
 }
 
 static void lower(char *text)
@@ -226,7 +240,8 @@ enum kl_status kl_blob_writer_add(struct kl_blob_writer *w, const struct kl_blob
         w->head.format = FORMAT_3;
     }
     if (meta_len > KL_RECORD_MAX || version->payload.len > KL_BLOB_MAX ||
-        blob_len(w->plain.len + VERSION_HEAD_LEN + meta_len + version->payload.len) > KL_BLOB_MAX) {
+        blob_len(w, w->plain.len + VERSION_HEAD_LEN + meta_len + version->payload.len) >
+            KL_BLOB_MAX) {
         return KL_TOO_LARGE;
     }
     st = kl_buf_grow(&w->plain, VERSION_HEAD_LEN + meta_len + version->payload.len, &p);
@@ -250,16 +265,20 @@ void kl_blob_writer_needs_level_12(struct kl_blob_writer *w)
     w->head.format = FORMAT_4;
 }
 
-/* Writes the header, except for its authentication tag. */
-static enum kl_status put_head(const struct kl_blob_writer *w, uint8_t head[HEAD_LEN])
+/* Writes the header, except for its authentication tag, and the carried key. */
+static enum kl_status put_head(const struct kl_blob_writer *w, uint8_t *head)
 {
     enum kl_status st;
 
     kl_wipe(head, HEAD_LEN); /* Text fields are padded with zeros. */
     memcpy(head, magic, MAGIC_LEN);
     kl_put_be32(head + AT_FORMAT, w->head.format);
+    if (w->head.carried_key != NULL) {
+        kl_put_be32(head + AT_FORMAT, w->head.format + KL_CARRIES_KEY);
+        memcpy(head + HEAD_LEN, w->head.carried_key, KL_CARRIED_KEY_LEN);
+    }
     kl_put_be32(head + AT_KIND, w->head.kind);
-    kl_put_be64(head + AT_TOTAL, blob_len(w->plain.len));
+    kl_put_be64(head + AT_TOTAL, blob_len(w, w->plain.len));
     kl_put_be32(head + AT_CHUNKS, (uint32_t)chunk_count(w->plain.len));
     kl_put_be32(head + AT_VERSIONS, w->head.version_count);
     kl_put_be64(head + AT_INDEX, w->head.applied_index);
@@ -314,8 +333,9 @@ enum kl_status kl_blob_writer_finish(struct kl_blob_writer *w, struct kl_buf *ou
     if (w->added != w->head.version_count) {
         return KL_INTERNAL;
     }
-    assert(blob_len(w->plain.len) <= KL_BLOB_MAX); /* kl_blob_writer_add() enforces this limit. */
-    st = kl_buf_grow(out, blob_len(w->plain.len), &blob);
+    assert(blob_len(w, w->plain.len) <=
+           KL_BLOB_MAX); /* kl_blob_writer_add() enforces this limit. */
+    st = kl_buf_grow(out, blob_len(w, w->plain.len), &blob);
     if (st != KL_OK) {
         return st;
     }
@@ -328,7 +348,7 @@ enum kl_status kl_blob_writer_finish(struct kl_blob_writer *w, struct kl_buf *ou
                           kl_bytes_of(NULL, 0), NULL, blob + AT_TAG);
     }
     if (st == KL_OK) {
-        st = seal_chunks(w, &keys, blob, blob + HEAD_LEN);
+        st = seal_chunks(w, &keys, blob, blob + HEAD_LEN + carried_len(blob));
     }
     if (st != KL_OK) {
         kl_wipe(blob, out->len - before);
@@ -376,11 +396,11 @@ enum kl_status kl_blob_peek(struct kl_bytes blob, struct kl_blob_head *head)
     if (blob.len < AT_KIND) {
         return KL_BLOB_TRUNCATED;
     }
-    h.format = kl_get_be32(blob.ptr + AT_FORMAT);
+    h.format = kl_get_be32(blob.ptr + AT_FORMAT) & ~(uint32_t)KL_CARRIES_KEY;
     if (h.format < FORMAT_1 || h.format > FORMAT_4) {
         return KL_BLOB_FORMAT;
     }
-    if (blob.len < HEAD_LEN) {
+    if (blob.len < HEAD_LEN + carried_len(blob.ptr)) {
         return KL_BLOB_TRUNCATED;
     }
     if (!get_text(blob.ptr + AT_GEOGRAPHY, GEOGRAPHY_LEN, h.geography) ||
@@ -415,11 +435,11 @@ static enum kl_status open_head(const struct kl_keyring *ring, struct kl_bytes b
 {
     static const uint8_t nonce[KL_NONCE_LEN];
     bool ours = kl_ring_geography_root(ring, blob.ptr + AT_ROOT_ID) != NULL;
-    uint8_t head[HEAD_LEN];
+    uint8_t head[HEAD_LEN + KL_CARRIED_KEY_LEN];
     uint8_t nothing[1];
     enum kl_status st;
 
-    memcpy(head, blob.ptr, sizeof head);
+    memcpy(head, blob.ptr, HEAD_LEN + carried_len(blob.ptr));
     if (!ours) {
         memcpy(head + AT_ROOT_ID, ring->geography_root_ids[0], KL_ID_LEN);
     }
@@ -458,9 +478,10 @@ static enum kl_status check_sizes(struct kl_bytes blob, size_t *plain_len)
 {
     uint64_t total = kl_get_be64(blob.ptr + AT_TOTAL);
     uint64_t chunks = kl_get_be32(blob.ptr + AT_CHUNKS);
+    const uint64_t overhead = HEAD_LEN + carried_len(blob.ptr) + chunks * KL_TAG_LEN;
 
-    if (total > KL_BLOB_MAX || chunks == 0 || total <= HEAD_LEN + chunks * KL_TAG_LEN ||
-        blob_len((size_t)(total - HEAD_LEN - chunks * KL_TAG_LEN)) != total) {
+    if (total > KL_BLOB_MAX || total <= overhead ||
+        chunk_count((size_t)(total - overhead)) != chunks) {
         /* The header is authentic but inconsistent, so another program with the same key wrote
          * it. */
         return KL_BLOB_MALFORMED;
@@ -468,7 +489,7 @@ static enum kl_status check_sizes(struct kl_bytes blob, size_t *plain_len)
     if (blob.len != total) {
         return blob.len < total ? KL_BLOB_TRUNCATED : KL_BLOB_TAMPERED;
     }
-    *plain_len = (size_t)(total - HEAD_LEN - chunks * KL_TAG_LEN);
+    *plain_len = (size_t)(total - overhead);
     return KL_OK;
 }
 
@@ -476,7 +497,7 @@ static enum kl_status open_chunks(const struct kl_keyring *ring, const struct bl
                                   struct kl_bytes blob, uint8_t *plain, size_t plain_len)
 {
     uint32_t count = kl_get_be32(blob.ptr + AT_CHUNKS);
-    const uint8_t *from = blob.ptr + HEAD_LEN;
+    const uint8_t *from = blob.ptr + HEAD_LEN + carried_len(blob.ptr);
     enum kl_status st = KL_OK;
 
     for (uint32_t i = 0; st == KL_OK && i < count; i++) {

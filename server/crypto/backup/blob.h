@@ -25,6 +25,8 @@ struct kl_blob_head {
     /* Identifies the cluster that wrote the blob; valid only if written_ms is set. If 0 was
      * written, a random number is read. */
     uint32_t cluster_tag;
+    /* For the writer: the key to carry (KL_CARRIED_KEY_LEN bytes, borrowed), or NULL. */
+    const uint8_t *carried_key;
 };
 
 /* One version of the object: its metadata and its plaintext payload. */

@@ -332,11 +332,24 @@ static enum kl_status walk(struct writer *w)
 
 /* ---- pages ---- */
 
+static enum kl_status put_carried_key(struct writer *w)
+{
+    const uint8_t *key = NULL;
+    const enum kl_status st = kl_backup_key_to_carry(w->call, &key);
+
+    if (st != KL_OK) {
+        return st;
+    }
+    /* A replica that lags can still be below the level at which the backup began. */
+    return key == NULL ? KL_UNAVAILABLE : kl_buf_put(&w->plain, key, KL_CARRIED_KEY_LEN);
+}
+
 static enum kl_status fill_part(struct writer *w, bool *last)
 {
-    enum kl_status st = KL_OK;
+    enum kl_status st;
 
     kl_buf_clear(&w->plain);
+    st = kl_archive_carried_len(w->archive, &w->place) != 0 ? put_carried_key(w) : KL_OK;
     w->full = *last = false;
     while (st == KL_OK && !w->full && !*last) {
         if (w->step == STEP_VAULT) {
@@ -554,12 +567,13 @@ enum kl_status kl_plan_backup_begin(struct kl_call *call, struct kl_plan *plan)
     const Kluis__V1__BackupBeginRequest *req = (const void *)call->request;
     struct kl_archive_head *head = kl_arena_alloc(call->arena, sizeof *head);
     Kluis__Store__VaultRecord *vault = NULL;
+    const uint8_t *key = NULL;
     enum kl_status st =
         head == NULL ? KL_NO_MEMORY : kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault);
 
     st = st == KL_OK ? kl_cluster_tag(call->node, &head->cluster_tag) : st;
     if (st == KL_OK) {
-        st = kl_backup_key_check(call, NULL);
+        st = kl_backup_key_to_carry(call, &key);
     }
     if (st != KL_OK) {
         return st;
@@ -573,6 +587,7 @@ enum kl_status kl_plan_backup_begin(struct kl_call *call, struct kl_plan *plan)
     (void)snprintf(head->geography, sizeof head->geography, "%s",
                    kl_call_placement(call).geography);
     memcpy(head->id, call->request_id, KL_ID_LEN);
+    head->carries_key = key != NULL;
     call->state = head;
     return kl_backup_plan_pin(call, KL_PIN_CREATE, head->id, false, begun, plan);
 }

@@ -20,8 +20,8 @@ const char *kl_backup_refusal(enum kl_status status)
 {
     return status != KL_BLOB_GEOGRAPHY ? kl_status_info(status)->text
                                        : "this cluster lacks the key of the backup, or the backup "
-                                         "is from another geography; import the recovery file of "
-                                         "the cluster that made it, with that cluster's seal";
+                                         "is from another geography; import the recovery file, or "
+                                         "the backup itself, with kluis operator import-recovery";
 }
 
 enum kl_status kl_local_keyring(struct kl_call *call, Kluis__Store__KeyringRecord **out)
@@ -130,9 +130,11 @@ out:
     return st;
 }
 
-enum kl_status kl_backup_key_check(struct kl_call *call, Kluis__V1__RecoveryExportResponse *export)
+static enum kl_status check_and_export(struct kl_call *call, bool only_current,
+                                       Kluis__V1__RecoveryExportResponse *export)
 {
     Kluis__Store__KeyringRecord *record = NULL;
+    Kluis__Store__KeyringRecord keys;
     const enum kl_status st = kl_local_keyring(call, &record);
 
     if (st != KL_OK || record == NULL) {
@@ -149,7 +151,29 @@ enum kl_status kl_backup_key_check(struct kl_call *call, Kluis__V1__RecoveryExpo
     if (!kl_recovery_is_current_id(call->keyring, kl_pb_view(record->geography_root_id))) {
         return KL_SEALED;
     }
-    return export == NULL ? KL_OK : export_here(call, record, export);
+    keys = *record;
+    if (only_current) {
+        keys.n_older_geography_roots = keys.n_retired_geography_ids = 0;
+    }
+    return export == NULL ? KL_OK : export_here(call, &keys, export);
+}
+
+enum kl_status kl_backup_key_check(struct kl_call *call, Kluis__V1__RecoveryExportResponse *export)
+{
+    return check_and_export(call, false, export);
+}
+
+enum kl_status kl_backup_key_to_carry(struct kl_call *call, const uint8_t **out)
+{
+    Kluis__V1__RecoveryExportResponse export = KLUIS__V1__RECOVERY_EXPORT_RESPONSE__INIT;
+    uint32_t level = KL_LEVEL_1;
+    enum kl_status st = kl_call_level(call, &level);
+
+    if (st == KL_OK) {
+        st = check_and_export(call, true, level >= KL_LEVEL_20 ? &export : NULL);
+    }
+    *out = export.file.data;
+    return st;
 }
 
 static enum kl_status recorded(struct kl_call *call, enum kl_status status, struct kl_bytes packed,

@@ -167,7 +167,7 @@ static enum kl_status check_group(struct kl_call *call, struct kl_group *group,
         kl_findings_fail(
             list, KL_CHECK_RECOVERY_FILE,
             "the backup key has no copy outside the cluster under the current seal, so "
-            "the vault backups would be lost with the cluster");
+            "older vault backups may be lost with the cluster");
     }
     if (level < KL_LEVEL_NEWEST) {
         kl_findings_fail(list, KL_CHECK_FEATURE_LEVEL,

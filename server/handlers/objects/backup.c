@@ -136,14 +136,18 @@ static enum kl_status write_policies(struct backup *b)
     return st;
 }
 
-/* Checks the backup key, and adds the recovery file that holds it to the response. */
-static enum kl_status add_recovery_file(struct kl_call *call, Kluis__V1__SecretBackupResponse *r)
+/* Checks the backup key, and adds it to the blob and, in the recovery file, to the response. */
+static enum kl_status add_backup_key(struct kl_call *call, struct kl_blob_head *head,
+                                     Kluis__V1__SecretBackupResponse *r)
 {
     Kluis__V1__RecoveryExportResponse export = KLUIS__V1__RECOVERY_EXPORT_RESPONSE__INIT;
-    const enum kl_status st = kl_backup_key_check(call, &export);
+    enum kl_status st = kl_backup_key_check(call, &export);
 
+    if (st == KL_OK) {
+        st = kl_backup_key_to_carry(call, &head->carried_key);
+    }
     r->recovery_file = export.file;
-    r->key_saved = export.saved;
+    r->key_saved = export.saved || head->carried_key != NULL;
     return st;
 }
 
@@ -155,7 +159,7 @@ static enum kl_status write_blob(struct kl_call *call, const char *name, struct 
     enum kl_status st = r == NULL ? KL_NO_MEMORY : fill_head(call, name, b, &head);
 
     if (st == KL_OK) {
-        st = add_recovery_file(call, r);
+        st = add_backup_key(call, &head, r);
     }
     if (st == KL_OK) {
         st = kl_blob_writer_new(call->keyring, &head, &b->writer);

@@ -11,7 +11,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#define UNSAVED "knows of no recovery file, key file or cluster backup"
+#define UNSAVED "kluis cluster check | grep -q 'the backup key has no copy'"
 #define BACK_UP "kluis vault backup --name team --file team.vault --force"
 #define IMPORT  "kluisd --operator-token seal | kluis operator import-recovery --proof-file - "
 /* Changes to a new seal in the file `seal`, and leaves the replaced one in `old-seal`. */
@@ -57,29 +57,73 @@ TEST(backup_keys, every_backup_opens_after_the_cluster_is_lost)
     cluster_free(s.c);
 }
 
-/* Standard output has no place for the recovery file, so the key must have been saved before. */
-TEST(backup_keys, pipe_needs_a_saved_key)
+/* Saves only the bytes of a backup, which are also all that HTTPS clients and the portal get. */
+static void save_blob(const struct shell *s, struct kluis_client *client)
+{
+    struct kluis_blob *blob = NULL;
+    char path[4200];
+    FILE *file;
+
+    CHECK_EQ(kluis_secret_backup(client, "team", "db", 0, &blob), KLUIS_OK);
+    (void)snprintf(path, sizeof path, "%s/kept/db.blob", cluster_dir(s->c));
+    file = fopen(path, "wbe");
+    CHECK(file != NULL && fwrite(blob->data, blob->len, 1, file) == 1 && fclose(file) == 0);
+    kluis_blob_free(blob);
+}
+
+/* A backup carries its own key, and no other, so it needs no recovery file. */
+TEST(backup_keys, backup_and_seal_are_enough)
+{
+    struct kluis_client *client;
+    struct shell lost;
+    struct shell s;
+    char path[4200];
+
+    open_with_vault(&lost);
+    client = cluster_client(lost.c);
+    save_blob(&lost, client);
+    DOES(&lost, "kluis operator rotate --backup-key && " BACK_UP_DB "- >kept/piped");
+    (void)snprintf(path, sizeof path, "%s/kept/team.vault", cluster_dir(lost.c));
+    CHECK_EQ(kluis_vault_backup(client, "team", path, NULL, NULL), KLUIS_OK);
+    kluis_close(client);
+
+    shell_open(&s, &(struct cluster_options){.nodes = 1});
+    DOES(&s, "cp '%s'/kept/* . && cp '%s/seal' lost-seal", cluster_dir(lost.c),
+         cluster_dir(lost.c));
+    cluster_free(lost.c);
+    SAYS(&s, 7, "written under another seal", IMPORT "--file team.vault");
+    SAYS(&s, 7, "is incomplete", "head -c 400 db.blob >short && " IMPORT "--file short");
+    DOES(&s, IMPORT "--file team.vault --seal-file lost-seal");
+    DOES(&s, "kluis vault restore --file team.vault && kluis backup verify piped");
+    SAYS(&s, 7, "BLOB_GEOGRAPHY", "kluis backup verify db.blob");
+    DOES(&s, IMPORT "--file db.blob --seal-file lost-seal");
+    DOES(&s, "kluis vault create -n other && kluis secret restore --vault-name other -f db.blob");
+    SAYS(&s, 0, "hunter2", "kluis secret show --vault-name other --name db --query value");
+
+    /* A verification notices damage to the key, which lies at byte 480 in both kinds of file. */
+    DOES(&s, "for f in team.vault db.blob; do printf damage | dd of=$f bs=1 seek=480 conv=notrunc "
+             "|| exit; done");
+    SAYS(&s, 7, "BLOB_TAMPERED", "kluis backup verify team.vault");
+    SAYS(&s, 7, "BLOB_TAMPERED", "kluis backup verify db.blob");
+    cluster_free(s.c);
+}
+
+TEST(backup_keys, check_knows_whether_the_key_is_saved)
 {
     struct shell s;
     char line[4200];
 
     open_with_vault(&s);
-    SAYS(&s, 4, "its key exists only in the cluster", BACK_UP_DB "- >piped");
     SAYS(&s, 8, "cannot write", "kluis operator export-recovery --directory missing");
-    DOES(&s, "! " BACK_UP_DB "- >piped && test ! -s piped");
-    DOES(&s, BACK_UP " && " BACK_UP_DB "- >piped && kluis backup verify piped");
-
-    SAYS(&s, 0, UNSAVED, "kluis operator rotate --backup-key 2>&1 >/dev/null");
-    DOES(&s, "! " BACK_UP_DB "- >piped && kluis cluster backup --file all.cluster");
-    DOES(&s, BACK_UP_DB "- >piped");
+    DOES(&s, UNSAVED " && " BACK_UP " && ! " UNSAVED);
+    DOES(&s, "kluis operator rotate --backup-key && " UNSAVED);
+    DOES(&s, "kluis cluster backup --file all.cluster && ! " UNSAVED);
     SAYS(&s, 0, "recovery files open only with the old seal", RESEAL);
-    DOES(&s, "! " BACK_UP_DB "- >piped && kluisd --make-seal shared-key");
+    DOES(&s, UNSAVED " && kluisd --make-seal shared-key");
 
     (void)snprintf(line, sizeof line, "geography_key_file = %s/shared-key", cluster_dir(s.c));
     shell_configure(&s, line);
-    DOES(&s, "! " BACK_UP_DB "- >piped");
-    DOES(&s, "kluis operator rotate --backup-key && " BACK_UP_DB "- >piped");
-    CHECK(strstr(s.out, "warning") == NULL);
+    DOES(&s, UNSAVED " && kluis operator rotate --backup-key && ! " UNSAVED);
     cluster_free(s.c);
 }
 

@@ -2,9 +2,12 @@
  * Tests that a backup blob modified without the geography's key is rejected, each time with the
  * expected status.
  */
+#include "common/formats/recovery_file.h"
 #include "tests/unit/crypto/blob_fixture.h"
 
 enum { CHUNK = KL_BLOB_CHUNK_MAX + 16 };
+
+static const uint8_t some_key[KL_CARRIED_KEY_LEN] = {1};
 
 static enum kl_status open_it(struct fixture *f, struct kl_bytes blob)
 {
@@ -26,16 +29,20 @@ static enum kl_status flip_status(size_t at, uint8_t now)
     if (at == 11 && now == 3) { /* Format 3 is also valid. */
         return KL_BLOB_TAMPERED;
     }
+    if (at == 10 && now <= 1) { /* This bit announces a carried key, for which the blob is short. */
+        return now == 1 ? KL_BLOB_TRUNCATED : KL_BLOB_TAMPERED;
+    }
     return at < 12 ? KL_BLOB_FORMAT : KL_BLOB_TAMPERED;
 }
 
 /* Flipping any bit of a blob is detected. */
-TEST(blob_tamper, every_bit)
+static void flip_every_bit(const uint8_t *carried_key)
 {
     struct kl_blob_head head = blob_head("db-password", 2);
     struct kl_buf blob = KL_BUF(KL_BLOB_MAX);
     struct fixture f;
 
+    head.carried_key = carried_key;
     fixture_init(&f, NULL);
     CHECK_OK(blob_make(f.ring, &head, 40, &blob));
     for (size_t i = 0; i < blob.len; i++) {
@@ -50,13 +57,20 @@ TEST(blob_tamper, every_bit)
     fixture_done(&f);
 }
 
+TEST(blob_tamper, every_bit)
+{
+    flip_every_bit(NULL);
+    flip_every_bit(some_key);
+}
+
 /* A truncation at any offset is reported as such, and empty input is not a blob. */
-TEST(blob_tamper, every_truncation)
+static void cut_everywhere(const uint8_t *carried_key)
 {
     struct kl_blob_head head = blob_head("db-password", 2);
     struct kl_buf blob = KL_BUF(KL_BLOB_MAX);
     struct fixture f;
 
+    head.carried_key = carried_key;
     fixture_init(&f, NULL);
     CHECK_OK(blob_make(f.ring, &head, 40, &blob));
     for (size_t n = 0; n < blob.len; n++) {
@@ -70,6 +84,12 @@ TEST(blob_tamper, every_truncation)
     }
     kl_buf_wipe(&blob);
     fixture_done(&f);
+}
+
+TEST(blob_tamper, every_truncation)
+{
+    cut_everywhere(NULL);
+    cut_everywhere(some_key);
 }
 
 /* Trailing data counts as tampering, whether it is one byte, a chunk or a second blob. */
