@@ -38,7 +38,8 @@
  *     16+n        head and parts of each group; all heads have one id
  *
  * The base of a continuous archive is a cluster backup with every record. Its heads have the magic
- * "KLUISBAS", and the version of a root key in the first four bytes of the fingerprint.
+ * "KLUISBAS", and the id of an archive root in the first four bytes of the fingerprint. A cluster
+ * backup has that form too while a replaced seal knows the backup key.
  *
  * Each part's tag also authenticates the part number, the header and the preceding tag. A part
  * therefore cannot be omitted, duplicated, moved or taken from another backup, and truncation is

@@ -36,7 +36,7 @@ struct kl_archive_segment {
     /* Changes when the group is restored. For the metadata group, it is the cluster's identity. */
     uint8_t history[KL_ID_LEN];
     uint32_t group;
-    uint32_t root;           /* The version of the root key from which the key derives. */
+    uint32_t root;           /* The id of the archive root (see kl_keyring_archive_root()). */
     uint64_t after, through; /* The segment has every command entry in (after, through]. */
     uint64_t through_ms;     /* The timestamp of entry `through`. */
     /* The log up to `through` has every write that was acknowledged before this calendar time. */

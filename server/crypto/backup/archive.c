@@ -69,24 +69,38 @@ static bool is_group(const uint8_t *head)
     return is_base(head) || memcmp(head, KL_ARCHIVE_GROUP, MAGIC_LEN) == 0; /* not secret */
 }
 
-/* Returns the key that the header names, or NULL if the ring lacks it. */
-static const uint8_t *key_of(const struct kl_keyring *ring, const uint8_t *head)
+/* Gets the key that the header names. Returns KL_SEALED if the ring lacks it. */
+static enum kl_status key_of(const struct kl_keyring *ring, const uint8_t *head,
+                             uint8_t key[KL_KEY_LEN])
 {
-    return is_base(head) ? kl_ring_root(ring, kl_get_be32(head + AT_ROOT_ID))
-                         : kl_ring_geography_root(ring, head + AT_ROOT_ID);
+    const uint8_t *backup_key = kl_ring_geography_root(ring, head + AT_ROOT_ID);
+
+    if (is_base(head)) {
+        return kl_ring_archive_root(ring, kl_get_be32(head + AT_ROOT_ID), key);
+    }
+    if (backup_key == NULL) {
+        return KL_SEALED;
+    }
+    memcpy(key, backup_key, KL_KEY_LEN);
+    return KL_OK;
 }
 
 static enum kl_status derive(const struct kl_keyring *ring, const uint8_t *head,
                              struct archive_keys *keys)
 {
     uint8_t info[sizeof key_info - 1 + GEOGRAPHY_LEN + SUBSCRIPTION_LEN];
+    uint8_t key[KL_KEY_LEN];
+    enum kl_status st = key_of(ring, head, key);
 
     memcpy(info, is_group(head) ? group_info : key_info, sizeof key_info - 1);
     memcpy(info + sizeof key_info - 1, head + AT_GEOGRAPHY, GEOGRAPHY_LEN + SUBSCRIPTION_LEN);
     _Static_assert(sizeof *keys == (size_t)3 * KL_KEY_LEN, "no padding between the keys");
-    return kl_hkdf(kl_bytes_of(key_of(ring, head), KL_KEY_LEN),
-                   kl_bytes_of(head + AT_SALT, SALT_LEN), kl_bytes_of(info, sizeof info),
-                   keys->head, sizeof *keys);
+    if (st == KL_OK) {
+        st = kl_hkdf(kl_bytes_of(key, KL_KEY_LEN), kl_bytes_of(head + AT_SALT, SALT_LEN),
+                     kl_bytes_of(info, sizeof info), keys->head, sizeof *keys);
+    }
+    kl_wipe(key, sizeof key);
+    return st == KL_SEALED ? KL_BLOB_GEOGRAPHY : st;
 }
 
 static bool names_valid(const struct kl_archive_head *head)
@@ -201,8 +215,7 @@ enum kl_status kl_archive_open(struct kl_keyring *ring, struct kl_bytes head, co
     if (st != KL_OK) {
         return st;
     }
-    if (key_of(ring, head.ptr) == NULL ||
-        (geography != NULL && strcmp(h.geography, geography) != 0)) {
+    if (geography != NULL && strcmp(h.geography, geography) != 0) {
         return KL_BLOB_GEOGRAPHY;
     }
     a = kl_calloc(1, sizeof *a);

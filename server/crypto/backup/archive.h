@@ -6,7 +6,7 @@
  * Its info is "kluis vault backup 1" or "kluis group backup 1", followed by the geography and the
  * subscription, padded as in the header. Every node in the geography can derive the keys, so
  * another node can continue a backup. That node may encrypt the same part again, so nonces are
- * random. The base of a continuous archive uses a root key instead, which no other cluster shares.
+ * random. The base of a continuous archive uses an archive root, which no other cluster shares.
  */
 #ifndef KL_CRYPTO_BACKUP_ARCHIVE_H
 #define KL_CRYPTO_BACKUP_ARCHIVE_H
@@ -17,7 +17,7 @@
 
 struct kl_archive_head {
     bool of_group;      /* True for the backup of a group, false for that of a vault. */
-    uint32_t base_root; /* In the base of an archive, the version of the root key; otherwise 0. */
+    uint32_t base_root; /* In the base of an archive, the id of the archive root; otherwise 0. */
     uint8_t id[KL_ID_LEN];
     char geography[KL_LOCATION_MAX + 1];
     char subscription[37];

@@ -13,15 +13,18 @@ enum {
 /* A zero nonce is safe, because the random salt makes the key unique. */
 static const uint8_t nonce[KL_NONCE_LEN];
 
-static enum kl_status derive(const struct kl_keyring *ring, uint32_t version, const uint8_t *head,
+static enum kl_status derive(const struct kl_keyring *ring, uint32_t root_id, const uint8_t *head,
                              uint8_t key[KL_KEY_LEN])
 {
-    const uint8_t *root = kl_ring_root(ring, version);
+    uint8_t root[KL_KEY_LEN];
+    enum kl_status st = kl_ring_archive_root(ring, root_id, root);
 
-    return root == NULL
-               ? KL_SEALED
-               : kl_hkdf(kl_bytes_of(root, KL_KEY_LEN), kl_bytes_of(head + AT_SALT, SALT_LEN),
-                         kl_bytes_str("kluis archive segment 1"), key, KL_KEY_LEN);
+    if (st == KL_OK) {
+        st = kl_hkdf(kl_bytes_of(root, KL_KEY_LEN), kl_bytes_of(head + AT_SALT, SALT_LEN),
+                     kl_bytes_str("kluis archive segment 1"), key, KL_KEY_LEN);
+    }
+    kl_wipe(root, sizeof root);
+    return st;
 }
 
 enum kl_status kl_archive_segment_seal(struct kl_keyring *ring,

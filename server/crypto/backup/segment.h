@@ -1,7 +1,7 @@
 /*
  * Encrypts the segments of the continuous archive (common/formats/archive_segment.h) with
- * AES-256-GCM. HKDF-SHA256 derives each segment's key from a root key and the segment's salt, with
- * the info "kluis archive segment 1". The header is associated data.
+ * AES-256-GCM. HKDF-SHA256 derives each segment's key from an archive root and the segment's salt,
+ * with the info "kluis archive segment 1". The header is associated data.
  */
 #ifndef KL_CRYPTO_BACKUP_SEGMENT_H
 #define KL_CRYPTO_BACKUP_SEGMENT_H

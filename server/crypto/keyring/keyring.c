@@ -14,6 +14,7 @@
 #include <assert.h>
 
 enum { WAYS = 4, SETS = KL_VAULT_KEY_CACHE_MAX / WAYS };
+enum { ROOT_VERSION_BITS = 20 }; /* See kl_keyring_archive_root(). */
 
 static_assert(SETS * WAYS == KL_VAULT_KEY_CACHE_MAX && (SETS & (SETS - 1)) == 0,
               "the number of cache sets must be a power of two");
@@ -233,6 +234,29 @@ void kl_keyring_free(struct kl_keyring *ring)
 uint32_t kl_keyring_root(const struct kl_keyring *ring)
 {
     return ring->versions[ring->newest];
+}
+
+uint32_t kl_keyring_archive_root(const struct kl_keyring *ring)
+{
+    return (ring->value_keys_n << ROOT_VERSION_BITS) | kl_keyring_root(ring);
+}
+
+enum kl_status kl_ring_archive_root(const struct kl_keyring *ring, uint32_t id,
+                                    uint8_t key[KL_KEY_LEN])
+{
+    const uint8_t *root = kl_ring_root(ring, id % (1u << ROOT_VERSION_BITS));
+    const uint32_t value_key = id >> ROOT_VERSION_BITS;
+
+    if (root == NULL || value_key > ring->value_keys_n) {
+        return KL_SEALED;
+    }
+    if (value_key == 0) {
+        memcpy(key, root, KL_KEY_LEN);
+        return KL_OK;
+    }
+    return kl_hkdf(kl_bytes_of(ring->secrets->value_keys[value_key - 1], KL_KEY_LEN),
+                   kl_bytes_of(root, KL_KEY_LEN), kl_bytes_str("kluis archive root"), key,
+                   KL_KEY_LEN);
 }
 
 const uint8_t *kl_ring_geography_root(const struct kl_keyring *ring, const uint8_t id[KL_ID_LEN])

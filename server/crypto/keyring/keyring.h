@@ -94,6 +94,10 @@ void kl_keyring_free(struct kl_keyring *ring);
 bool kl_keyring_is_under(const Kluis__Store__KeyringRecord *record, struct kl_seal *seal);
 /* Returns the version of the newest root key. */
 uint32_t kl_keyring_root(const struct kl_keyring *ring);
+/* Returns the id of the newest archive root, from which the keys of a continuous archive derive.
+ * Its low 20 bits are the version of a root key, and the others the number of a value key, or 0. A
+ * reseal keeps the root key, so only the value key keeps the old seal out of later archives. */
+uint32_t kl_keyring_archive_root(const struct kl_keyring *ring);
 
 /*
  * ---- envelopes ----

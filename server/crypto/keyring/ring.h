@@ -54,6 +54,10 @@ KL_MUST_USE enum kl_status kl_ring_fingerprint(const uint8_t root[KL_KEY_LEN],
                                                uint8_t out[KL_ID_LEN]);
 /* Returns the root key of that version, borrowed from the ring, or NULL. */
 const uint8_t *kl_ring_root(const struct kl_keyring *ring, uint32_t version);
+/* Derives the archive root with that id: the root key or, with a value key, HKDF-SHA256 of that key
+ * with the root key as the salt. Returns KL_SEALED if the ring lacks one. Wipe *key after use. */
+KL_MUST_USE enum kl_status kl_ring_archive_root(const struct kl_keyring *ring, uint32_t id,
+                                                uint8_t key[KL_KEY_LEN]);
 /* Returns the geography root with that fingerprint, borrowed from the ring, or NULL. */
 const uint8_t *kl_ring_geography_root(const struct kl_keyring *ring, const uint8_t id[KL_ID_LEN]);
 /* Replace a field of a record with a copy of `from`, or with `key` wrapped by the seal. */

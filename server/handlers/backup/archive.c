@@ -10,8 +10,8 @@
  * A restore from the archive is consistent for these reasons:
  * - A base has every record, including the request ids. Without them, a retry in the log would be
  *   applied twice.
- * - Bases and segments use keys that derive from the root key, because clusters can share a backup
- *   key. A segment is bound to its chain, its group, that group's history and its range of indexes.
+ * - Bases and segments use keys that derive from the archive root, because clusters can share a
+ *   backup key. A segment is bound to its chain, its group, that group's history and its indexes.
  * - All groups are cut at one calendar time, as exactly as their leaders' clocks agree. Safety does
  *   not depend on that, because no chain holds a step of a move or a change of groups that needs a
  *   step in another group. The restore rebuilds the name claims.
@@ -25,6 +25,7 @@
 #include "server/core/backups.h"
 #include "server/core/calendar.h"
 #include "server/core/entry.h"
+#include "server/core/level.h"
 #include "server/core/move/move.h"
 #include "server/core/moves.h"
 #include "server/crypto/backup/segment.h"
@@ -105,6 +106,16 @@ static enum kl_status check_entries(struct kl_call *call, struct kl_bytes entrie
 
 /* ---- marks and segments ---- */
 
+enum kl_status kl_archive_root(const struct kl_call *call, const struct kl_view *view, uint32_t *id)
+{
+    uint32_t level = KL_LEVEL_1;
+    const enum kl_status st = kl_core_level(view, &level);
+
+    *id = level >= KL_LEVEL_20 ? kl_keyring_archive_root(call->keyring)
+                               : kl_keyring_root(call->keyring);
+    return st;
+}
+
 static enum kl_status check_time(struct kl_call *call)
 {
     return call->time_ms != 0 && call->calendar_ms != 0
@@ -177,11 +188,13 @@ enum kl_status kl_archive_start_chain(struct kl_call *call, const uint8_t id[KL_
                                       const struct kl_view *pinned,
                                       Kluis__V1__ClusterBackupBeginResponse *r)
 {
-    struct kl_archive_segment mark = {.group = kl_group_id(call->group),
-                                      .root = kl_keyring_root(call->keyring)};
+    struct kl_archive_segment mark = {.group = kl_group_id(call->group)};
     Kluis__Store__AppliedRecord *applied = NULL;
     enum kl_status st = kl_core_applied(pinned, call->arena, &applied);
 
+    if (st == KL_OK) {
+        st = kl_archive_root(call, pinned, &mark.root);
+    }
     st = st == KL_OK ? kl_core_cluster_identity(pinned, mark.history) : st;
     st = st == KL_OK && mark.group == 0 ? add_seal_id(call, pinned, &r->seal_id) : st;
     if (st != KL_OK) {
@@ -246,6 +259,7 @@ enum kl_status kl_plan_cluster_archive_read(struct kl_call *call, struct kl_plan
     struct kl_archive_segment mark;
     uint8_t history[KL_ID_LEN];
     const char *ended = NULL;
+    uint32_t root = 0;
     enum kl_status st = r == NULL ? KL_NO_MEMORY : check_time(call);
 
     plan->step = KL_STEP_REPLY;
@@ -258,12 +272,15 @@ enum kl_status kl_plan_cluster_archive_read(struct kl_call *call, struct kl_plan
                              "a stale read cannot prove where the log ends; use a strong read");
     }
     st = st == KL_OK ? kl_core_cluster_identity(&call->read->view, history) : st;
+    if (st == KL_OK) {
+        st = kl_archive_root(call, &call->read->view, &root);
+    }
     if (st != KL_OK) {
         return st;
     }
     if (!open_mark(call, req->mark, history, &mark)) {
         ended = "the root key or the identity of the cluster has changed";
-    } else if (mark.root != kl_keyring_root(call->keyring)) {
+    } else if (mark.root != root) {
         ended = keys_changed;
     } else if (mark.until_ms > call->calendar_ms + KL_CLOCK_AGREE_MS) {
         ended = "the clocks were set back";

@@ -11,8 +11,11 @@
 #include "common/alloc.h"
 #include "server/core/backups.h"
 #include "server/core/records/store_keys.h"
+#include "server/crypto/backup/recovery.h"
+#include "server/crypto/keyring/change.h"
 #include "server/handlers/backup/archive.h"
 #include "server/handlers/backup/fence.h"
+#include "server/handlers/backup/recovery.h"
 #include "server/handlers/backup/settings.h"
 
 #include <stdio.h>
@@ -115,6 +118,43 @@ static enum kl_status read_cursor(struct page *p, ProtobufCBinaryData from)
     return KL_OK;
 }
 
+/* ---- keys ---- */
+
+/* Sets *root to the archive root if that must encrypt the state `pinned`, or to 0 for the backup
+ * key. A backup key that a replaced seal knows is not used. */
+static enum kl_status choose_key(struct kl_call *call, const struct kl_view *pinned, bool is_base,
+                                 uint32_t *root)
+{
+    Kluis__Store__KeyringRecord *ring = NULL;
+    const enum kl_status st = kl_local_keyring(call, &ring);
+
+    *root = 0;
+    if (st != KL_OK) {
+        return st;
+    }
+    return is_base || (ring != NULL && kl_keyring_backup_key_is_exposed(ring))
+               ? kl_archive_root(call, pinned, root)
+               : KL_OK;
+}
+
+/* Refuses a header with a replaced key, because a holder of the old seal could have written it. */
+static enum kl_status check_key(const struct page *p, ProtobufCBinaryData head)
+{
+    const uint32_t named = kl_archive_head(p->archive)->base_root;
+    const struct kl_bytes key_id = kl_bytes_of(head.data + KL_ARCHIVE_AT_KEY_ID, KL_ID_LEN);
+    uint32_t root = 0;
+    const enum kl_status st = choose_key(p->call, &p->read.view, named != 0, &root);
+
+    if (st != KL_OK) {
+        return st;
+    }
+    return named == root && (root != 0 || kl_recovery_is_current_id(p->call->keyring, key_id))
+               ? KL_OK
+               : kl_call_field(p->call, KL_CHANGED, "head",
+                               "the seal, a root key or a backup key changed during the backup; "
+                               "begin again");
+}
+
 /* ---- RPC handlers ---- */
 
 static enum kl_status check_id(struct kl_call *call, ProtobufCBinaryData id)
@@ -203,8 +243,10 @@ static enum kl_status begun(struct kl_call *call, enum kl_status status, struct 
     head.index = read.applied;
     st = kl_group_id(call->group) == 0 ? describe_cluster(call, &read.view, r)
                                        : kl_backup_check_moves(call, &read.view, head.time_ms);
+    if (st == KL_OK) {
+        st = choose_key(call, &read.view, is_for_archive(call), &head.base_root);
+    }
     if (st == KL_OK && is_for_archive(call)) {
-        head.base_root = kl_keyring_root(call->keyring);
         st = kl_archive_start_chain(call, req->id.data, &read.view, r);
     }
     kl_group_read_pinned_end(call->group, &read);
@@ -261,8 +303,11 @@ enum kl_status kl_plan_cluster_backup_read(struct kl_call *call, struct kl_plan 
         st = kl_call_field(call, KL_INVALID_ARGUMENT, "head",
                            "the header must come from a backup of this group");
     }
-    st = st == KL_OK ? read_cursor(&p, req->cursor) : st;
     st = st == KL_OK ? kl_backup_read_pinned(call, p.archive, &p.read) : st;
+    if (st == KL_OK) {
+        st = check_key(&p, req->head);
+    }
+    st = st == KL_OK ? read_cursor(&p, req->cursor) : st;
     st = st == KL_OK ? fill(&p, &parts, &last) : st;
     st = st == KL_OK && !last ? write_cursor(&p, &r->cursor) : st;
     if (st == KL_OK) {

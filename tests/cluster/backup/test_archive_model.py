@@ -107,22 +107,25 @@ class Model:
             for history in list(self.histories):
                 history.write()
 
-    def play(self, events):
+    def play(self, events, ending_a_chain):
         for event in events:
             print(stamp(time.time()), event.__name__, flush=True)
             began = time.time()
             event()
-            if event in (self.move_vault, self.rotate_root_key, self.reseal):
+            if event in ending_a_chain:
                 self.c.await_archived(time.time())
                 self.breaks.append((began, time.time()))
             time.sleep(1 + self.random.random())
 
-    def run(self, *more_events):
+    def run(self, *upgrades):
         c, stop, self.breaks = self.c, threading.Event(), []
         events = [self.create_vault, self.change_leaders, self.kill_leader, self.kill_all_nodes, self.kill_archiver,
                   self.kill_archiver, self.rotate_vault_key, self.move_vault, self.rotate_root_key, self.reseal,
-                  *more_events]
+                  *upgrades]
         self.random.shuffle(events)
+        # After a reseal, an upgrade to feature level 20 gives the archive a new key.
+        ending_a_chain = [self.move_vault, self.rotate_root_key, self.reseal,
+                          *(event for event in upgrades if events.index(event) > events.index(self.reseal))]
         c.create_archiver()
         self.create_vault()
         c.start_archiver()
@@ -130,7 +133,7 @@ class Model:
         with concurrent.futures.ThreadPoolExecutor() as pool:
             writer = pool.submit(self.keep_writing, stop)
             try:
-                self.play(events)
+                self.play(events, ending_a_chain)
             finally:
                 stop.set()
             writer.result()

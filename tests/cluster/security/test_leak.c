@@ -4,6 +4,7 @@
  */
 #include "common/alloc.h"
 #include "server/crypto/backup/archive.h"
+#include "server/crypto/backup/segment.h"
 #include "server/crypto/keyring/change.h"
 #include "server/identity/login.h"
 #include "server/identity/ticket.h"
@@ -14,6 +15,7 @@
 #include <limits.h>
 #include <signal.h>
 #include <stdio.h>
+#include <string.h>
 
 #define TEXT(s) ((char *)(uintptr_t)(s))
 
@@ -108,6 +110,15 @@ static void take_copy(struct shell *s, struct leak *leak)
     CHECK_OK(kl_keyring_open(leak->seal, &kl_real_entropy, record, &leak->ring));
     kl_pb_wipe_free(&record->base, &kl_pb_allocator);
     compute_tokens(leak);
+}
+
+static void free_copy(struct leak *leak)
+{
+    close_disk(&leak->disk);
+    kl_buf_wipe(&leak->access_token);
+    kl_buf_wipe(&leak->refresh_token);
+    kl_keyring_free(leak->ring);
+    kl_seal_free(leak->seal);
 }
 
 static enum kluis_status refresh(struct shell *s, const struct kl_buf *token)
@@ -224,22 +235,47 @@ static void check_values(const struct leak *leak, const struct disk *later)
     free_secret(&other);
 }
 
-static enum kl_status open_backup(struct shell *s, const struct leak *leak, const char *name)
+/* Returns the start of a file in the cluster's directory. It is valid until the next call. */
+static struct kl_bytes start_of(const struct shell *s, const char *name)
 {
-    uint8_t head[KL_ARCHIVE_HEAD_LEN];
-    struct kl_archive *archive = NULL;
+    static uint8_t bytes[16384];
     char path[PATH_MAX];
-    enum kl_status st;
     FILE *file;
+    size_t n;
 
     (void)snprintf(path, sizeof path, "%s/%s", cluster_dir(s->c), name);
     file = fopen(path, "rbe");
     CHECK(file != NULL);
-    CHECK_EQ(fread(head, 1, sizeof head, file), sizeof head);
+    n = fread(bytes, 1, sizeof bytes, file);
     (void)fclose(file);
-    st = kl_archive_open(leak->ring, kl_bytes_of(head, sizeof head), NULL, &archive);
+    return kl_bytes_of(bytes, n);
+}
+
+/* Derives the keys of a vault backup, or of the first group in a cluster backup or a base. */
+static enum kl_status open_backup(struct shell *s, const struct leak *leak, const char *name)
+{
+    const struct kl_bytes file = start_of(s, name);
+    const size_t at = memcmp(file.ptr, KL_ARCHIVE_CLUSTER, 8) == 0
+                          ? KL_ARCHIVE_KEYRING + kl_get_be32(file.ptr + 12)
+                          : 0;
+    struct kl_archive *archive = NULL;
+    enum kl_status st;
+
+    CHECK(at + KL_ARCHIVE_HEAD_LEN <= file.len);
+    st = kl_archive_open(leak->ring, kl_bytes_of(file.ptr + at, KL_ARCHIVE_HEAD_LEN), NULL,
+                         &archive);
     kl_archive_free(archive);
     return st;
+}
+
+/* Opens the mark with which the first file of an archive's segments begins. */
+static enum kl_status open_segment(struct shell *s, const struct leak *leak, const char *name)
+{
+    struct kl_archive_segment head;
+    struct kl_buf nothing = KL_BUF(0);
+
+    return kl_archive_segment_open(
+        leak->ring, kl_bytes_of(start_of(s, name).ptr, KL_ARCHIVE_MARK_LEN), &head, &nothing);
 }
 
 /* ---- the procedure ---- */
@@ -303,10 +339,89 @@ TEST(leak, copy_of_seal_and_disk_is_useless_after_the_procedure)
     CHECK(strstr(s.out, "used this seal before") == NULL);
 
     close_disk(&later);
-    close_disk(&leak.disk);
-    kl_buf_wipe(&leak.access_token);
-    kl_buf_wipe(&leak.refresh_token);
-    kl_keyring_free(leak.ring);
-    kl_seal_free(leak.seal);
+    free_copy(&leak);
+    cluster_free(s.c);
+}
+
+/* ---- a reseal alone ---- */
+
+/* Writes the cluster backup NAME.cluster, and the archive NAME, which has the secret NAME only in
+ * its segments. NAME.base and NAME.segments are copies of the archive's first two files. */
+static void back_up_everything(struct shell *s, const char *name)
+{
+    SOON(s, 0, "", "kluis cluster backup --file %s.cluster", name);
+    DOES(s,
+         "n=%s; mkdir $n; kluis archive run --to $n & "
+         "until ls $n/*/*/*.segments; do kill -0 $! || exit; sleep 0.1; done; "
+         "kluis secret set --vault-name team --name $n --value archived; kill $!; wait $! && "
+         "cp $n/*/*/base $n.base && cp $(ls $n/*/*/*.segments | head -n 1) $n.segments",
+         name);
+}
+
+/* Begins a cluster backup, and reads it with a header that a key of the leaked copy protects. */
+static enum kluis_status read_with_leaked_key(struct shell *s, const struct leak *leak,
+                                              uint32_t base_root)
+{
+    Kluis__V1__ClusterBackupBeginRequest begin = KLUIS__V1__CLUSTER_BACKUP_BEGIN_REQUEST__INIT;
+    Kluis__V1__ClusterBackupReadRequest read = KLUIS__V1__CLUSTER_BACKUP_READ_REQUEST__INIT;
+    Kluis__V1__ClusterBackupBeginResponse *begun;
+    struct kluis_client *client = cluster_client(s->c);
+    uint8_t id[KL_ID_LEN] = {1, (uint8_t)base_root};
+    uint8_t packed[2 * KL_ARCHIVE_HEAD_LEN];
+    struct kl_archive_head head;
+    uint8_t *response = NULL;
+    size_t n = 0;
+    enum kluis_status st;
+
+    begin.id = (ProtobufCBinaryData){sizeof id, id};
+    CHECK_EQ(kluis_call(client, "/kluis.v1.Cluster/BackupBegin", packed,
+                        protobuf_c_message_pack(&begin.base, packed), true, NULL, WAIT_MS,
+                        &response, &n),
+             KLUIS_OK);
+    begun = kluis__v1__cluster_backup_begin_response__unpack(NULL, n, response);
+    kluis_bytes_free(response, n);
+    CHECK_OK(kl_archive_peek(bytes_of(begun->head), &head));
+    head.base_root = base_root;
+    CHECK_OK(kl_archive_new(leak->ring, &head, begun->head.data));
+    read.head = begun->head;
+    st = kluis_call(client, "/kluis.v1.Cluster/BackupRead", packed,
+                    protobuf_c_message_pack(&read.base, packed), false, NULL, WAIT_MS, &response,
+                    &n);
+    kluis__v1__cluster_backup_begin_response__free_unpacked(begun, NULL);
+    kluis_close(client);
+    return st;
+}
+
+/* The shared key file makes the reseal keep the backup key, which is the worst case. */
+TEST(leak, old_seal_and_disk_open_no_later_archive_or_cluster_backup)
+{
+    struct shell s;
+    struct leak leak;
+    char line[PATH_MAX + 64];
+
+    shell_open(&s, &(struct cluster_options){.nodes = 1});
+    DOES(&s, "kluisd --make-seal shared-key");
+    (void)snprintf(line, sizeof line, "geography_key_file = %s/shared-key", cluster_dir(s.c));
+    shell_configure(&s, line);
+    DOES(&s, "kluis operator rotate --backup-key");
+    fill(&s);
+    take_copy(&s, &leak);
+    back_up_everything(&s, "before");
+    CHECK_OK(open_backup(&s, &leak, "before.cluster"));
+    CHECK_OK(open_backup(&s, &leak, "before.base"));
+    CHECK_OK(open_segment(&s, &leak, "before.segments"));
+
+    SAYS(&s, 10, "the seal is changed",
+         "rm seal && kluisd --make-seal seal && kluisd --operator-token leaked-seal | "
+         "kluis operator reseal --provider file --file seal --proof-file -");
+    back_up_everything(&s, "after");
+    CHECK_STATUS(open_backup(&s, &leak, "after.base"), KL_BLOB_GEOGRAPHY);
+    CHECK_STATUS(open_segment(&s, &leak, "after.segments"), KL_BLOB_TAMPERED);
+    CHECK_STATUS(open_backup(&s, &leak, "after.cluster"), KL_BLOB_GEOGRAPHY);
+    CHECK_EQ(read_with_leaked_key(&s, &leak, 0), KLUIS_CHANGED);
+    CHECK_EQ(read_with_leaked_key(&s, &leak, 1), KLUIS_CHANGED);
+    DOES(&s, "kluisd restore --check --config '%s' --from after", cluster_config(s.c, 0));
+    DOES(&s, "kluisd restore --check --config '%s' --from after.cluster", cluster_config(s.c, 0));
+    free_copy(&leak);
     cluster_free(s.c);
 }
