@@ -94,7 +94,7 @@ TEST(backup_keys, backup_and_seal_are_enough)
     SAYS(&s, 7, "written under another seal", IMPORT "--file team.vault");
     SAYS(&s, 7, "is incomplete", "head -c 400 db.blob >short && " IMPORT "--file short");
     DOES(&s, IMPORT "--file team.vault --seal-file lost-seal");
-    DOES(&s, "kluis vault restore --file team.vault && kluis backup verify piped");
+    DOES(&s, "kluis vault restore --with-access --file team.vault && kluis backup verify piped");
     SAYS(&s, 7, "BLOB_GEOGRAPHY", "kluis backup verify db.blob");
     DOES(&s, IMPORT "--file db.blob --seal-file lost-seal");
     DOES(&s, "kluis vault create -n other && kluis secret restore --vault-name other -f db.blob");
