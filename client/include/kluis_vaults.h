@@ -46,7 +46,7 @@ struct kluis_vault {
     /* Names the CAs that may lack revocations made since their backup, as text for a message. Only
      * kluis_vault_restore() sets this; "" = none. */
     const char *cas_lacking_revocations;
-    /* The estimated size of the content, including deleted objects; 0 = unknown. Only
+    /* The estimated size, including deleted objects and events; 0 = unknown. Only
      * kluis_vault_get() and kluis_vault_get_deleted() set it. */
     uint64_t size_bytes;
 };

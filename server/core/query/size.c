@@ -8,8 +8,10 @@ enum {
     SAMPLE_MAX = 128,
     VERSION_KEYS_BYTES = 58, /* The key of a version record, and its 'o' record. */
     VERSION_ID_AT = 1 + KL_ID_LEN,
+    EVENT_KEYS_BYTES = 77, /* The key of an event record, and its entry in the index by age. */
+    EVENT_PART = 8,
 };
-enum range { OBJECTS, ITEMS, STAGED_OBJECTS };
+enum range { OBJECTS, ITEMS, EVENTS, STAGED_OBJECTS };
 
 struct step {
     struct kl_size_pass *pass;
@@ -102,7 +104,14 @@ static bool visit(void *arg, struct kl_bytes key, struct kl_bytes value)
         return false;
     }
     pass->size.bytes += value.len;
-    if (pass->range == ITEMS) {
+    if (pass->range == EVENTS && value.len >= sizeof(uint64_t)) {
+        pass->size.bytes += EVENT_KEYS_BYTES;
+        pass->size.event_bytes += value.len + EVENT_KEYS_BYTES;
+        pass->last_event_ms = kl_get_be64(value.ptr);
+        pass->first_event_ms =
+            pass->first_event_ms == 0 ? pass->last_event_ms : pass->first_event_ms;
+    }
+    if (pass->range == ITEMS || pass->range == EVENTS) {
         return true;
     }
     s->st = kl_arena_unpack(&s->arena, &kluis__store__object_record__descriptor, value, &object);
@@ -136,7 +145,9 @@ static enum kl_status scan_range(struct step *s, const Kluis__Store__VaultRecord
         id = kl_bytes_of(staged->staged_id.data, staged->staged_id.len);
         pass->size.may_shrink = true;
     }
-    from = pass->range == ITEMS ? kl_key_items(id) : kl_key_content_of(id);
+    from = pass->range == ITEMS    ? kl_key_items(id)
+           : pass->range == EVENTS ? kl_key_events_of(id)
+                                   : kl_key_content_of(id);
     to = kl_key_prefix_end(&from);
     /* A restore between two steps gives the vault another id, and so another range. */
     if (next.len != 0 && kl_bytes_eq(kl_bytes_of(next.bytes, from.len), kl_key_bytes(&from))) {
@@ -144,6 +155,25 @@ static enum kl_status scan_range(struct step *s, const Kluis__Store__VaultRecord
     }
     st = s->view->scan(s->view->ctx, kl_key_bytes(&from), kl_key_bytes(&to), visit, s);
     return st == KL_OK ? s->st : st;
+}
+
+/* Notes when the oldest part of the events expires, if they are a noticeable part of the size. */
+static enum kl_status note_expiry(struct step *s)
+{
+    struct kl_size_pass *pass = s->pass;
+    Kluis__Store__GroupRecord *group = NULL;
+    enum kl_status st;
+
+    if (pass->size.event_bytes <= pass->size.bytes / EVENT_PART) {
+        return KL_OK;
+    }
+    st = kl_core_group(s->view, &s->arena, &group);
+    if (st == KL_OK) {
+        pass->size.outdated_ms = pass->first_event_ms - pass->first_event_ms / EVENT_PART +
+                                 pass->last_event_ms / EVENT_PART +
+                                 KL_EVENTS_KEEP_DAYS * group->day_ms;
+    }
+    return st;
 }
 
 enum kl_status kl_size_pass_step(struct kl_size_pass *pass, const struct kl_view *view,
@@ -164,6 +194,7 @@ enum kl_status kl_size_pass_step(struct kl_size_pass *pass, const struct kl_view
         pass->size.bytes += kluis__store__vault_record__get_packed_size(vault);
         pass->size.deleted = vault->deleted_ms != 0;
         pass->size.may_shrink |= pass->size.deleted;
+        st = note_expiry(&s);
     }
     kl_buf_wipe(&s.record);
     kl_arena_done(&s.arena);

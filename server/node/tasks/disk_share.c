@@ -176,6 +176,7 @@ bool kl_disk_share_backup_fits(void *ctx, struct kl_group *group, const char *va
                                const char *dir)
 {
     struct kl_node *node = ctx;
+    struct kl_vault_sizes *sizes = kl_group_vault_sizes(group);
     struct stat backups, data;
     uint64_t bytes, limit;
 
@@ -183,7 +184,8 @@ bool kl_disk_share_backup_fits(void *ctx, struct kl_group *group, const char *va
         backups.st_dev != data.st_dev) {
         return true;
     }
-    (void)kl_vault_sizes_get(kl_group_vault_sizes(group), vault, &bytes);
+    (void)kl_vault_sizes_get(sizes, vault, &bytes);
+    bytes = less(bytes, kl_vault_sizes_events(sizes, vault)); /* A backup has no events. */
     limit = share_without(node, bytes).limit;
     return limit == 0 || bytes <= limit;
 }

@@ -263,6 +263,7 @@ static enum kl_status apply_one(struct kl_group *g, uint64_t index, struct kl_by
     if (entry.time_ms > g->applied_ms) {
         g->applied_ms = entry.time_ms;
     }
+    kl_vault_sizes_applied(g->sizes, g->applied_ms);
     g->entries_applied++;
     g->commands_applied += entry.count;
     g->changed = true;

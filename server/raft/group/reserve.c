@@ -16,9 +16,11 @@
 #include "server/raft/group/reserve.h"
 
 #include "server/core/entry.h"
+#include "server/core/move/kind.h"
 #include "server/core/records/firewall.h"
 #include "server/core/records/item_kind.h"
 #include "server/raft/group/impl.h"
+#include "server/raft/group/vault_sizes.h"
 
 #include <string.h>
 
@@ -279,6 +281,23 @@ static bool takes_effect(struct kl_group *g, struct kl_bytes command, struct tri
            t->result->time_ms == t->time_ms;
 }
 
+/* A loop that undoes its own deletions adds only events. It is stopped if they make up most of the
+ * vault, so that a vault with much content can still recover an object. */
+static bool is_mostly_events(struct kl_group *g, const char *vault)
+{
+    uint64_t bytes;
+
+    return kl_vault_sizes_get(g->sizes, vault, &bytes) &&
+           kl_vault_sizes_events(g->sizes, vault) > bytes / 2;
+}
+
+static bool enables_version(struct trial *t)
+{
+    const Kluis__Store__VersionMeta *old = version_before(t);
+
+    return old != NULL && !old->attributes->enabled && t->result->version->attributes->enabled;
+}
+
 static bool enlarges_vault(struct kl_group *g, struct kl_bytes command, struct trial *t)
 {
     const Kluis__Log__Command *c = t->command;
@@ -291,7 +310,12 @@ static bool enlarges_vault(struct kl_group *g, struct kl_bytes command, struct t
     case KLUIS__LOG__COMMAND__OP_VAULT_STAGE: /* keep_ms 0 cancels a restore. */
         return c->vault_stage->keep_ms != 0;
     case KLUIS__LOG__COMMAND__OP_OBJECT_UPDATE:
-        return takes_effect(g, command, t) && enlarges_version(t);
+        return takes_effect(g, command, t) &&
+               (enlarges_version(t) ||
+                (is_mostly_events(g, kl_command_vault(c)) && enables_version(t)));
+    case KLUIS__LOG__COMMAND__OP_OBJECT_RECOVER:
+    case KLUIS__LOG__COMMAND__OP_VERSION_RECOVER:
+        return is_mostly_events(g, kl_command_vault(c)) && takes_effect(g, command, t);
     case KLUIS__LOG__COMMAND__OP_OBJECT_POLICY:
         return takes_effect(g, command, t) && judge_policy(t, c->object_policy) == REFUSED;
     case KLUIS__LOG__COMMAND__OP_ITEM_PUT: /* The other kinds are few, or control access. */

@@ -32,7 +32,9 @@ struct kl_vault_sizes {
     LIST_HEAD(bucket, vault) buckets[BUCKETS];
     STAILQ_HEAD(waiting, vault) queue; /* The vaults that wait for a measurement. */
     struct vault *current;             /* The vault of `pass`, or NULL. */
-    uint64_t purge_entry; /* An automatic purge in unknown vaults; 0 if none is pending. */
+    uint64_t purge_entry;              /* An automatic purge or expiry in unknown vaults, or 0. */
+    uint64_t applied_ms;               /* The time of the last entry. */
+    uint64_t outdated_ms;              /* No vault has an earlier outdated_ms. */
     bool invalid, listing;
     bool summary_is_current;
     struct kl_sizes_summary summary;
@@ -186,6 +188,16 @@ void kl_vault_sizes_follow(struct kl_vault_sizes *s, uint64_t index, struct kl_r
     s->entry = index;
 }
 
+void kl_vault_sizes_applied(struct kl_vault_sizes *s, uint64_t time_ms)
+{
+    (void)pthread_mutex_lock(&s->lock);
+    s->applied_ms = time_ms;
+    if (time_ms >= s->outdated_ms) {
+        s->purge_entry = s->entry;
+    }
+    (void)pthread_mutex_unlock(&s->lock);
+}
+
 void kl_vault_sizes_invalidate(struct kl_vault_sizes *s)
 {
     (void)pthread_mutex_lock(&s->lock);
@@ -206,11 +218,20 @@ static bool list_vault(void *arg, const Kluis__Store__VaultRecord *vault)
     return --s->list_left != 0;
 }
 
+static void watch_events(struct kl_vault_sizes *s, const struct vault *v)
+{
+    if (v->size.outdated_ms != 0 && v->size.outdated_ms < s->outdated_ms) {
+        s->outdated_ms = v->size.outdated_ms;
+    }
+}
+
 static void schedule_if_affected(struct kl_vault_sizes *s, struct vault *v)
 {
-    if (s->invalid || v->size.may_shrink || v == s->current) {
+    if (s->invalid || v->size.may_shrink || v == s->current ||
+        (v->size.outdated_ms != 0 && v->size.outdated_ms <= s->applied_ms)) {
         schedule(s, v, s->purge_entry);
     }
+    watch_events(s, v);
 }
 
 static void begin_step(struct kl_vault_sizes *s, uint64_t applied)
@@ -218,6 +239,7 @@ static void begin_step(struct kl_vault_sizes *s, uint64_t applied)
     struct vault *v;
 
     if (s->invalid || s->purge_entry != 0) {
+        s->outdated_ms = UINT64_MAX;
         each(s, schedule_if_affected);
         s->purge_entry = 0;
     }
@@ -260,6 +282,7 @@ static void end_step(struct kl_vault_sizes *s, enum kl_status st)
         found->may_shrink |= v->size.may_shrink;
         v->uncertain += v->added;
         v->size = *found;
+        watch_events(s, v);
         v->measured = true;
     }
     if (st != KL_OK || v->uncertain > v->size.bytes / ERROR_PART) {
@@ -319,6 +342,18 @@ bool kl_vault_sizes_get(struct kl_vault_sizes *s, const char *vault, uint64_t *b
     measured = v != NULL && v->measured;
     (void)pthread_mutex_unlock(&s->lock);
     return measured;
+}
+
+uint64_t kl_vault_sizes_events(struct kl_vault_sizes *s, const char *vault)
+{
+    const struct vault *v;
+    uint64_t bytes;
+
+    (void)pthread_mutex_lock(&s->lock);
+    v = find(s, vault, false);
+    bytes = v == NULL ? 0 : v->size.event_bytes;
+    (void)pthread_mutex_unlock(&s->lock);
+    return bytes;
 }
 
 struct kl_sizes_summary kl_vault_sizes_summary(struct kl_vault_sizes *s)

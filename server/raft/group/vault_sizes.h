@@ -4,8 +4,9 @@
  *
  * A vault is measured (server/core/query/size.h) after the store has been opened. From then on, each
  * new version adds the length of its command. The vault is measured again only after a purge, a
- * restore or a move, or when other commands may have changed its size by an eighth. An idle
- * replica therefore reads nothing, and neither does one that only receives new versions.
+ * restore or a move, or when other commands or the expiry of events may have changed its size by an
+ * eighth. An idle replica therefore reads nothing, and neither does one that only receives new
+ * versions.
  *
  * The functions are thread-safe, and only kl_vault_sizes_step() waits for the disk.
  */
@@ -37,6 +38,8 @@ void kl_vault_sizes_invalidate(struct kl_vault_sizes *s);
 /* Makes kl_core_apply() report the commands of the log entry `index` through `results`. An entry
  * that is tried again on a full disk counts once. Only the applying thread calls it. */
 void kl_vault_sizes_follow(struct kl_vault_sizes *s, uint64_t index, struct kl_results *results);
+/* Notes the time of that entry after it has been applied, because it may have removed events. */
+void kl_vault_sizes_applied(struct kl_vault_sizes *s, uint64_t time_ms);
 /* Takes one short step of the pending measurements, in a view that includes the log entry
  * `applied`. Only one thread may call it. Returns KL_OK or a fault. */
 KL_MUST_USE enum kl_status kl_vault_sizes_step(struct kl_vault_sizes *s, const struct kl_view *view,
@@ -45,6 +48,8 @@ KL_MUST_USE enum kl_status kl_vault_sizes_step(struct kl_vault_sizes *s, const s
 /* Stores a vault's size. Returns false if the vault has not been measured yet, in which case *bytes
  * is a lower bound. */
 bool kl_vault_sizes_get(struct kl_vault_sizes *s, const char *vault, uint64_t *bytes);
+/* Returns the part of that size that the vault's events take. */
+uint64_t kl_vault_sizes_events(struct kl_vault_sizes *s, const char *vault);
 struct kl_sizes_summary kl_vault_sizes_summary(struct kl_vault_sizes *s);
 /* Returns true if kl_vault_sizes_step() has something to do. */
 bool kl_vault_sizes_has_work(struct kl_vault_sizes *s);

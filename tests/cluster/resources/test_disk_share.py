@@ -99,6 +99,8 @@ def only_growth_is_refused(c):
         assert status == 507 and "among the largest" in answer["error"]["message"], (request[:2], answer)
     assert c.management(2).send("PUT", f"{VAULTS}/bulky/secrets/new", {"properties": {"value": "x"}})[0] == 507
     bulky.ask("PATCH", "/secrets/loop/", {**OFF, **tags})
+    bulky.ask("DELETE", "/keys/key")
+    bulky.ask("POST", "/deletedkeys/key/recover")
     bulky.ask("PATCH", "/keys/key/", {"key_ops": ["verify"], "attributes": {"exp": 4000000000}})
     bulky.ask("PATCH", "/certificates/issuers/internal", OFF)
     c.kluis("certificate revoke --vault-name bulky --ca ca --name www")

@@ -22,7 +22,7 @@ kluis_unit(test_raft_request_ids test_request_ids.c LINK kl_raft)
 kluis_unit(test_raft_assignment_index test_assignment_index.c LINK raft_lab kl_raft)
 kluis_unit(test_raft_vault_sizes test_vault_sizes.c LINK core_world kl_raft)
 kluis_unit(test_raft_segment test_segment.c LINK kl_raft)
-kluis_unit(test_raft_space test_space.c test_write.c LINK raft_lab kl_raft)
+kluis_unit(test_raft_space test_space.c test_write.c LINK raft_lab core_world kl_raft)
 kluis_unit(test_raft_io_wrapper test_io_wrapper.c LINK kl_raft)
 # Its cases wait for real timers, which takes minutes on a busy machine.
 set_tests_properties(test_raft_group PROPERTIES TIMEOUT 900)

@@ -14,6 +14,7 @@ static void apply(struct fixture *f, const Kluis__Log__Command *command)
 {
     kl_vault_sizes_follow(f->sizes, f->w.index + 1, &f->w.results);
     CHECK_OK(world_apply(&f->w, command));
+    kl_vault_sizes_applied(f->sizes, f->w.now);
 }
 
 /* Finishes the pending measurements, and returns the number of steps that they took. */
@@ -70,7 +71,8 @@ static void check_holds(struct fixture *f, uint64_t values)
     uint64_t bytes;
 
     CHECK(kl_vault_sizes_get(f->sizes, "TEAM", &bytes));
-    assert_in_range(bytes, values * VALUE_LEN, (values + 1) * VALUE_LEN * 12 / 10);
+    assert_in_range(bytes - kl_vault_sizes_events(f->sizes, "team"), values * VALUE_LEN,
+                    (values + 1) * VALUE_LEN * 12 / 10);
     CHECK_EQ(kl_vault_sizes_summary(f->sizes).bytes, bytes);
 }
 
@@ -114,6 +116,36 @@ TEST(vault_sizes, deleted_content)
     end(&f);
 }
 
+/* The events of purged objects count until they expire, even if their vault is idle by then. */
+TEST(vault_sizes, events)
+{
+    enum { ROUNDS = 100, EVENT_LEN_MIN = 80 };
+    struct fixture f;
+    uint64_t bytes;
+
+    begin(&f);
+    apply(&f, vault_create("other", VAULT_ID + 1));
+    for (unsigned i = 1; i <= ROUNDS; i++) {
+        set(&f, "loop", OBJECT_ID + i, i);
+        apply(&f, object_delete("team", "loop"));
+        apply(&f, object_purge("team", "loop"));
+    }
+    (void)measure(&f);
+    check_holds(&f, 0);
+    CHECK(kl_vault_sizes_get(f.sizes, "team", &bytes) && bytes > 3 * ROUNDS * EVENT_LEN_MIN);
+    f.w.now += (KL_EVENTS_KEEP_DAYS - 1) * DAY_MS;
+    apply(&f, object_set("other", VAULT_ID + 1, "s", OBJECT_ID, 1));
+    CHECK_EQ(measure(&f), 0);
+    f.w.now += 2 * DAY_MS;
+    for (unsigned i = 0; i <= 3 * ROUNDS / KL_EVENTS_SWEEP_MAX; i++) {
+        apply(&f, object_set("other", VAULT_ID + 1, "s", OBJECT_ID, 2 + i));
+        (void)measure(&f);
+    }
+    CHECK_EQ(kl_vault_sizes_events(f.sizes, "team"), 0);
+    CHECK(kl_vault_sizes_get(f.sizes, "team", &bytes) && bytes < VALUE_LEN);
+    end(&f);
+}
+
 /* A deleted vault does not count as a neighbour, and a purged one is forgotten. */
 TEST(vault_sizes, deleted_vault)
 {
@@ -144,7 +176,7 @@ TEST(vault_sizes, many_versions)
         apply(&f, object_set("team", VAULT_ID, "loop", OBJECT_ID, i));
     }
     CHECK_EQ(kl_vault_sizes_summary(f.sizes).versions, KL_VERSIONS_WARNING);
-    CHECK(restart(&f) < 10);
+    CHECK(restart(&f) < 10 + KL_VERSIONS_WARNING / 100); /* It reads only the events. */
     summary = kl_vault_sizes_summary(f.sizes);
     assert_string_equal(summary.object, "team/loop");
     apply(&f, versions_delete("team", "loop", 1, 0));

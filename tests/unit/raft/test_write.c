@@ -1,4 +1,8 @@
-/* Tests how callers share a group's queue of proposals. */
+/* Tests how callers share a group's queue of proposals, and which ones enlarge a vault. */
+#include "server/core/level.h"
+#include "server/raft/group/reserve.h"
+#include "server/raft/group/vault_sizes.h"
+#include "tests/unit/core/world.h"
 #include "tests/unit/raft/lab.h"
 
 #include <stdlib.h>
@@ -65,4 +69,68 @@ TEST(write, a_busy_writer_leaves_room)
     }
     lab_free(lab);
     free(busy);
+}
+
+static void commit(struct lab *lab, const Kluis__Log__Command *command)
+{
+    struct lab_call *c = lab_propose(lab, lab_leader(lab), command);
+
+    CHECK(lab_run_until(lab, lab_is_done, c, 10000));
+    CHECK(c->status == KL_OK && c->result == KL_OK);
+    lab_call_free(c);
+}
+
+static bool enlarges(struct lab *lab, const Kluis__Log__Command *command)
+{
+    struct kl_group *g = lab->nodes[lab_leader(lab)].group;
+    struct kl_proposal p = {.command = KL_BUF(KL_COMMAND_MAX)};
+    struct kl_read read;
+    bool result;
+
+    CHECK_OK(kl_group_read_local(g, &read));
+    while (kl_vault_sizes_has_work(g->sizes)) {
+        CHECK_OK(kl_vault_sizes_step(g->sizes, &read.view, read.applied));
+    }
+    kl_group_read_local_end(g, &read);
+    CHECK_OK(kl_pb_pack(&command->base, &p.command));
+    result = kl_proposal_enlarges_vault(g, &p);
+    kl_buf_wipe(&p.command);
+    return result;
+}
+
+static Kluis__Log__Command *enable(bool enabled)
+{
+    Kluis__Log__Command *command = object_update("team", "switched");
+
+    command->object_update->set_enabled = true;
+    command->object_update->enabled = enabled;
+    return command;
+}
+
+/* A loop that stores only events can be stopped, but never at a step that takes access away. */
+TEST(write, undoing_enlarges_a_vault_of_events)
+{
+    static uint8_t value[2000];
+    Kluis__Log__Command *set;
+    struct lab *lab = lab_new();
+
+    lab_start(lab, 1, 1);
+    lab_init_group(lab);
+    commit(lab, level_raise(KL_LEVEL_NEWEST));
+    commit(lab, vault_create("team", 1));
+    set = object_set("team", 1, "switched", 2, 2);
+    set->object_set->version->sealed = (ProtobufCBinaryData){sizeof value, value};
+    commit(lab, set);
+    commit(lab, object_set("team", 1, "deleted", 3, 3));
+    commit(lab, object_delete("team", "deleted"));
+    commit(lab, enable(false));
+    CHECK(!enlarges(lab, object_recover("team", "deleted")) && !enlarges(lab, enable(true)));
+    for (unsigned i = 0; i < 30; i++) {
+        commit(lab, enable(true));
+        commit(lab, enable(false));
+    }
+    CHECK(enlarges(lab, object_recover("team", "deleted")) && enlarges(lab, enable(true)));
+    commit(lab, enable(true));
+    CHECK(!enlarges(lab, enable(false)) && !enlarges(lab, object_delete("team", "switched")));
+    lab_free(lab);
 }
