@@ -30,11 +30,19 @@ class SmallAuditDisks(Audited):
             run("umount", "--lazy", f"audit-{n}")
         super().__exit__(*failure)
 
-    def leader(self):
-        return self.kluis("cluster status")["groups"][1]["leaderId"]
+    def status(self, n, query):
+        """Returns None while the node does not answer. The exit code is an error during a handover."""
+        done = self.attempt(f"cluster status -o json --node {self.endpoint(n)} --query {query}")
+        return json.loads(done.stdout or "null")
 
     def withholds(self, n):
-        return self.kluis(f"cluster status --node {self.endpoint(n)} --query counters.audit_fails") == 1
+        return self.status(n, "counters.audit_fails") == 1
+
+    def refuses_a_value(self):
+        """On a busy machine, the short timeout can end before the first refusal arrives."""
+        done = self.attempt("secret show --vault-name team --name s1 --timeout 1")
+        assert not done.stdout, done
+        return "returns no values" in done.stderr
 
 
 def fill(n):
@@ -48,8 +56,10 @@ def spend_reserve(c, n):
     for _ in range(100):
         if c.withholds(n):
             return
-        for _ in range(5):
-            https.ask("PUT", "/secrets/busy", {"value": "v"})
+        # Only the leader writes records, and the handover can fail a call.
+        c.attempt(f"cluster move-leader --group 1 --to n{n}")
+        for _ in range(10):
+            https.send("PUT", "/secrets/busy", {"value": "v"})
     raise AssertionError(f"n{n} still returns values")
 
 
@@ -64,7 +74,7 @@ def logs_fit_the_disk(c):
 
 def reads_use_the_reserve(c):
     https = c.vault("team", 1)
-    https.headers["Authorization"] = f"Bearer {c.access_token(c.owner, 1)}"
+    https.headers["Authorization"] = "Bearer " + until("a login", lambda: c.access_token(c.owner, 1))
     fill(1)
     for name in NAMES:
         https.ask("GET", f"/secrets/{name}")
@@ -74,18 +84,16 @@ def reads_use_the_reserve(c):
 
 def a_node_without_space_hands_over(c):
     spend_reserve(c, 1)
-    assert "returns no values" in c.problem("audit_withholding")
-    until("another leader", lambda: c.leader() not in (0, 1))
+    until("the problem", lambda: "returns no values" in c.problem("audit_withholding"))
+    until("another leader", lambda: c.status(1, "groups[1].leaderId") in NODES[1:])
     assert c.vault("team", 1).ask("GET", "/secrets/s1")["value"] == "v"
 
 
 def purges_outlast_reads(c):
-    for _ in NODES[1:]:
-        n = until("a leader with space", lambda: (leader := c.leader()) and not c.withholds(leader) and leader)
+    for n in NODES[1:]:
         fill(n)
         spend_reserve(c, n)
-    refused = c.attempt("secret show --vault-name team --name s1 --timeout 1")
-    assert "returns no values" in refused.stderr and not refused.stdout, refused
+    until("a refusal", c.refuses_a_value)
     for name in NAMES[:3]:
         c.kluis(f"secret delete --vault-name team --name {name}")
         c.kluis(f"secret purge --vault-name team --name {name}")
@@ -93,7 +101,7 @@ def purges_outlast_reads(c):
         os.remove(f"audit-{n}/filler")
     c.kluis("secret show --vault-name team --name s5")
     until("the problem to end", lambda: not c.problem("audit_withholding"))
-    assert len(c.search("--operation SecretPurge --result OK")) == 3
+    assert set(column(c.search("--operation SecretPurge --result OK"), "object")) == set(NAMES[:3])
 
 
 def main():
