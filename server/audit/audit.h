@@ -253,6 +253,8 @@ struct kl_audit_search {
     /* For the search's own use. If not 0, every match since this time was copied to the long-term
      * log, so only that log's losses count. */
     uint64_t copied_from_ms;
+    /* The earliest start of a loss that was found, even if it is no gap for that reason; or 0. */
+    uint64_t dropped_since_ms;
     /* For each kind, one period that includes the gaps found so far. Unused ones have no code. */
     Kluis__V1__AuditGap gaps[KL_GAP_KINDS];
 };

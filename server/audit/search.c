@@ -405,6 +405,9 @@ void kl_audit_add_gap(struct kl_audit_search *s, enum kl_audit_gap kind, uint64_
 {
     Kluis__V1__AuditGap gap;
 
+    if (kind == KL_GAP_DROPPED && (s->dropped_since_ms == 0 || from_ms < s->dropped_since_ms)) {
+        s->dropped_since_ms = from_ms == 0 ? 1 : from_ms;
+    }
     if (s->copied_from_ms != 0 && (until_ms == 0 || until_ms >= s->copied_from_ms) &&
         (kind == KL_GAP_ROTATED || kind == KL_GAP_DROPPED || kind == KL_GAP_SUMMARIZED)) {
         until_ms = s->copied_from_ms - 1;

@@ -105,7 +105,8 @@ foreach(script
     access/access_report access/containment access/firewall access/issuers access/removed_credential
     access/vault_settings
     access/revoked_tokens
-    audit/audit_copies audit/audit_disk audit/audit_history audit/audit_repeats audit/audit_search
+    audit/audit_copies audit/audit_disk audit/audit_history audit/audit_pages audit/audit_repeats
+    audit/audit_search
     backup/archive backup/archive_model backup/later_recovery
     backup/backup_status backup/last_copy backup/lost_reseal backup/names backup/rebuild backup/restores
     backup/rollback backup/rollback_model

@@ -2,10 +2,15 @@
  * Serves GET /auditrecords for a vault. Each node stores only the records of the calls that it
  * served, so the gateway queries every node that holds the vault and merges their pages, newest
  * record first. $skiptoken has the form ".ID-TOKEN.ID-TOKEN", with a node id and a page token for
- * each node that has more records.
+ * each node that has more records. ".mMEMORY" follows, with struct memory in base64url.
+ *
+ * The nodes also return their copies of the records of changes. A copy is used only if the node
+ * that served the change may lack its record. The memory then prevents a repetition, as long as
+ * fewer than SHOWN_MAX changes lie between a record and its copy.
  */
 #include "server/gateway/arm/arm.h"
 
+#include "common/base64.h"
 #include "common/os/datetime.h"
 #include "server/gateway/keyvault/data.h"
 #include "server/gateway/odata.h"
@@ -16,14 +21,15 @@
 static const struct kl_method *const method = KL_RPC(Audit, List);
 
 enum { NEW_VAULT_MS = 3000 }; /* The time that followers get to apply a vault's creation. */
-enum { SHOWN_MAX = 64 };
+/* These sizes let a link fit into the 8 KiB that nodes and proxies allow. */
+enum { SHOWN_MAX = 512, SHOWN_LEN = 5, NODE_SLOTS = 8 };
 
-/* What one page passes to the next, in hex at the end of $skiptoken. */
+/* What one page passes to the next. The token leaves out the unused end. */
 struct memory {
-    /* Some node may lack records of changes. Until then no copy is needed, so that even a burst of
-     * changes that overflows `shown` has no repetitions. */
-    uint8_t needs_copies;
-    uint8_t shown[SHOWN_MAX][4]; /* The last numbers of struct kl_audit_shown, newest first. */
+    /* By node id modulo NODE_SLOTS: the time from which the node may lack records, or 0. */
+    uint8_t lacks_since_ms[NODE_SLOTS][sizeof(uint64_t)];
+    /* The last numbers of struct kl_audit_shown, newest first. */
+    uint8_t shown[SHOWN_MAX][SHOWN_LEN];
 };
 
 struct search {
@@ -105,7 +111,9 @@ static bool read_skiptoken(const char *text, struct memory *memory)
         size_t n;
 
         if (text[1] == 'm') {
-            return kl_hex_decode(text + 2, (uint8_t *)memory, sizeof *memory) == KL_OK;
+            n = strlen(text + 2);
+            return n <= kl_base64url_len(sizeof *memory) &&
+                   kl_base64url_decode(kl_bytes_of(text + 2, n), (uint8_t *)memory, &n);
         }
         text += 1 + strspn(text + 1, "0123456789");
         n = *text == '-' ? strspn(text + 1, "0123456789abcdef") : 0;
@@ -140,12 +148,21 @@ static json_t *time_json(uint64_t ms)
                : json_sprintf("%.19s.%03uZ", text, (unsigned)(ms % 1000));
 }
 
+static void note_lack(struct search *s, const Kluis__V1__AuditNode *node, uint64_t since_ms)
+{
+    uint8_t *slot = s->memory.lacks_since_ms[node->node_id % NODE_SLOTS];
+
+    if (kl_get_be64(slot) == 0 || since_ms < kl_get_be64(slot)) {
+        kl_put_be64(slot, since_ms == 0 ? 1 : since_ms);
+    }
+}
+
 static void add_gap(struct search *s, const Kluis__V1__AuditNode *node,
                     const Kluis__V1__AuditGap *gap)
 {
     /* These gaps leave the long-term log whole. */
     if (strcmp(gap->code, "rotated") != 0 && strcmp(gap->code, "summarized") != 0) {
-        s->memory.needs_copies = true;
+        note_lack(s, node, gap->from_ms);
     }
     (void)json_array_append_new(s->missing, json_pack("{s:s, s:s, s:s, s:o, s:o}", "node",
                                                       node->name, "reason", gap->reason, "code",
@@ -175,6 +192,9 @@ static void ask_node(struct kl_exchange *x, const Kluis__V1__AuditNode *node, co
     }
     for (size_t i = 0; i < page->n_gaps; i++) {
         add_gap(s, node, page->gaps[i]);
+    }
+    if (page->dropped_since_ms != 0) {
+        note_lack(s, node, page->dropped_since_ms);
     }
     s->nodes[s->n] = node;
     s->cursors[s->n++].page = page;
@@ -213,41 +233,82 @@ static json_t *record_json(const Kluis__V1__AuditRecord *r, const char *node)
                      details == NULL ? json_object() : details);
 }
 
-static uint32_t folded(uint64_t number)
+static void fold(uint64_t number, uint8_t out[SHOWN_LEN])
 {
-    return (uint32_t)(number >> 32) ^ (uint32_t)number;
+    uint8_t bytes[sizeof number];
+
+    kl_put_be64(bytes, number ^ number << 8 * (sizeof number - SHOWN_LEN));
+    memcpy(out, bytes, SHOWN_LEN);
+}
+
+/* Returns the position of the number, or SHOWN_MAX. */
+static size_t find_shown(const struct memory *m, uint64_t number)
+{
+    uint8_t folded[SHOWN_LEN];
+    size_t i = 0;
+
+    fold(number, folded);
+    while (i < SHOWN_MAX &&
+           !kl_bytes_eq(kl_bytes_of(m->shown[i], SHOWN_LEN), kl_bytes_of(folded, SHOWN_LEN))) {
+        i++;
+    }
+    return i;
 }
 
 static bool was_shown(void *memory, uint64_t number)
 {
-    const struct memory *m = memory;
+    return find_shown(memory, number) != SHOWN_MAX;
+}
 
-    for (size_t i = 0; i < SHOWN_MAX; i++) {
-        if (kl_get_be32(m->shown[i]) == folded(number)) {
-            return true;
-        }
+/* Makes room for records that are far from their copies, such as that of a retry. */
+static void forget_record(struct memory *m, const Kluis__V1__AuditRecord *copy)
+{
+    const size_t i = find_shown(m, copy->change);
+
+    if (i != SHOWN_MAX) {
+        memmove(m->shown + i, m->shown + i + 1, (SHOWN_MAX - 1 - i) * SHOWN_LEN);
+        memset(m->shown[SHOWN_MAX - 1], 0, SHOWN_LEN);
     }
-    return false;
 }
 
 static void note_shown(void *memory, uint64_t number)
 {
     struct memory *m = memory;
 
-    memmove(m->shown + 1, m->shown, sizeof m->shown - sizeof m->shown[0]);
-    kl_put_be32(m->shown[0], folded(number));
+    if (!was_shown(m, number)) { /* A change can have a thousand lines. */
+        memmove(m->shown + 1, m->shown, sizeof m->shown - sizeof m->shown[0]);
+        fold(number, m->shown[0]);
+    }
 }
 
 /* Returns false for a copy whose original must be among the results. A witness is not asked. */
 static bool is_needed(const struct search *s, const Kluis__V1__AuditListResponse *first,
                       const Kluis__V1__AuditRecord *r)
 {
-    for (size_t i = 0; !s->memory.needs_copies && i < first->n_nodes; i++) {
+    const uint64_t since_ms = kl_get_be64(s->memory.lacks_since_ms[r->copied_from % NODE_SLOTS]);
+
+    for (size_t i = 0; i < first->n_nodes; i++) {
         if (first->nodes[i]->node_id == r->copied_from) {
-            return false;
+            /* A copy has the time of the proposal, and the original that of the reply. */
+            return since_ms != 0 &&
+                   kl_audit_time_ms(r->time) + KL_DEADLINE_MAX_MS + KL_AUDIT_DISORDER_MS >=
+                       since_ms;
         }
     }
     return true;
+}
+
+/* Takes the same copy from the other replicas at once. They have one order, but it is not that of
+ * the times, so the merge could run far ahead in one of them. */
+static void skip_twins(struct search *s, const Kluis__V1__AuditRecord *copy)
+{
+    for (struct kl_audit_cursor *c = s->cursors; c < s->cursors + s->n; c++) {
+        const Kluis__V1__AuditRecord *r =
+            c->taken < c->page->n_records ? c->page->records[c->taken] : NULL;
+
+        c->taken += r != NULL && r->copied_from == copy->copied_from && r->change == copy->change &&
+                    strcmp(r->details, copy->details) == 0;
+    }
 }
 
 static json_t *merge(struct search *s, const Kluis__V1__AuditListResponse *first)
@@ -264,7 +325,12 @@ static json_t *merge(struct search *s, const Kluis__V1__AuditListResponse *first
             break;
         }
         r = c->page->records[c->taken++];
-        if (is_needed(s, first, r) && kl_audit_is_new(&shown, r)) {
+        if (r->copied_from != 0) {
+            skip_twins(s, r);
+        }
+        if (!is_needed(s, first, r)) {
+            forget_record(&s->memory, r);
+        } else if (kl_audit_is_new(&shown, r)) {
             (void)json_array_append_new(values, record_json(r, s->nodes[i]->name));
         }
     }
@@ -275,7 +341,8 @@ static json_t *next_link(struct kl_exchange *x, const struct search *s)
 {
     const char *filter = kl_gate_query(x, "$filter");
     const char *token = "";
-    char memory[2 * sizeof s->memory + 1];
+    struct kl_bytes used = kl_bytes_of(&s->memory, sizeof s->memory);
+    char memory[2 * sizeof s->memory];
 
     for (size_t i = 0; i < s->n; i++) {
         const char *next = kl_audit_next_token(&s->query, &s->cursors[i]);
@@ -287,7 +354,10 @@ static json_t *next_link(struct kl_exchange *x, const struct search *s)
     if (token[0] == '\0') {
         return json_null();
     }
-    kl_hex_encode((const uint8_t *)&s->memory, sizeof s->memory, memory);
+    while (used.len != 0 && used.ptr[used.len - 1] == 0) {
+        used.len--;
+    }
+    kl_base64url_encode(used, memory);
     return json_string(kl_gate_text(
         x, "%s/auditrecords?api-version=%s%s%s&$skiptoken=%s.m%s", kl_gate_vault_url(x, x->vault),
         x->api, filter[0] == '\0' ? "" : "&$filter=", kl_data_encode(x, filter), token, memory));

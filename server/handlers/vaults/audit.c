@@ -514,6 +514,7 @@ static enum kl_status fill_page(struct kl_call *call, struct page *p)
     if (st != KL_OK || !p->with_copies || r->no_file) {
         return st;
     }
+    r->dropped_since_ms = p->search.dropped_since_ms;
     /* A gap in the copies is none in the result, because they only repeat other records. */
     own = *r;
     p->r = &copies;
