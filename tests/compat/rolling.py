@@ -8,6 +8,7 @@ import itertools
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import urlsplit
 
 from releases import LAST, Release, install, upgrade
 from three_nodes import NODES, STEADY_LEADER, Cluster, run, until
@@ -108,6 +109,17 @@ def check_withdrawals(cluster, reader):
         expect(result, logs_in)
 
 
+def check_audit_pages(cluster):
+    """Sends each page to another node, as a load balancer would."""
+    https = cluster.vault("team", 1)
+    for _ in range(400):
+        https.ask("GET", "/secrets/db")
+    path = "/auditrecords"
+    for n in 1, 3, 2, 3:
+        link = urlsplit(cluster.vault("team", n).ask("GET", path)["nextLink"])
+        path = f"{link.path}?{link.query}"
+
+
 def main():
     old = Release(LAST)
     with Cluster(*sys.argv[1:3]) as cluster:
@@ -135,6 +147,7 @@ def main():
                 serve(*leaders)
                 done = upgrade(cluster)
                 assert done.returncode == 4 and "n3" in done.stderr, done
+            check_audit_pages(cluster)
             install(cluster, new, 3)
             serve(1, 2)
             install(cluster, old.kluisd, *NODES)

@@ -12,6 +12,7 @@
 
 #include "common/base64.h"
 #include "common/os/datetime.h"
+#include "server/core/level.h"
 #include "server/gateway/keyvault/data.h"
 #include "server/gateway/odata.h"
 #include "server/handlers/vaults/audit.h"
@@ -200,11 +201,24 @@ static void ask_node(struct kl_exchange *x, const Kluis__V1__AuditNode *node, co
     s->cursors[s->n++].page = page;
 }
 
+/* Returns false during an upgrade. No copies exist yet, and the next page may go to a node that
+ * cannot read their part of $skiptoken. */
+static bool may_have_copies(const struct kl_node_view *node)
+{
+    for (size_t i = 0; node->level != NULL && i < node->nodes_n; i++) {
+        if ((node->nodes[i].marks & KL_NODE_REMOVED) == 0 &&
+            node->level(node->ctx, node->nodes[i].node_id) == KL_LEVEL_19) {
+            return false;
+        }
+    }
+    return true;
+}
+
 static void ask_nodes(struct kl_exchange *x, const Kluis__V1__AuditListResponse *first,
                       const char *skiptoken, struct search *s)
 {
     s->request.list_nodes = false;
-    s->request.with_copies = true;
+    s->request.with_copies = may_have_copies(x->o->node);
     s->request.page_size = KL_PAGE_MAX;
     s->request.vault_created_ms = first->vault_created_ms;
     for (size_t i = 0; i < first->n_nodes; i++) {
@@ -358,9 +372,10 @@ static json_t *next_link(struct kl_exchange *x, const struct search *s)
         used.len--;
     }
     kl_base64url_encode(used, memory);
+    token = s->request.with_copies ? kl_gate_text(x, "%s.m%s", token, memory) : token;
     return json_string(kl_gate_text(
-        x, "%s/auditrecords?api-version=%s%s%s&$skiptoken=%s.m%s", kl_gate_vault_url(x, x->vault),
-        x->api, filter[0] == '\0' ? "" : "&$filter=", kl_data_encode(x, filter), token, memory));
+        x, "%s/auditrecords?api-version=%s%s%s&$skiptoken=%s", kl_gate_vault_url(x, x->vault),
+        x->api, filter[0] == '\0' ? "" : "&$filter=", kl_data_encode(x, filter), token));
 }
 
 /* Lists a vault's audit records. The leader is called first, because it checks the caller's current
