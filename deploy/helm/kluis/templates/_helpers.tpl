@@ -97,6 +97,20 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end -}}
 
+{{/*
+Returns the volume source for a Secret that the nodes need. The arguments are the context and the name. An upgrade is
+refused without that Secret: running pods keep the files of a deleted one, so they cannot report that it is gone.
+*/}}
+{{- define "kluis.requiredSecret" -}}
+{{- $ := first . -}}
+{{- $name := last . -}}
+{{- $installed := lookup "v1" "ConfigMap" $.Release.Namespace (print $.Release.Name "-config") -}}
+{{- if and $installed (not (lookup "v1" "Secret" $.Release.Namespace $name)) -}}
+  {{- fail (printf "the Secret %s does not exist, so a restarted node could not start; keep the pods running, and create it, for example with deploy/helm/prepare" $name) -}}
+{{- end -}}
+{secretName: {{ quote $name }}, defaultMode: 0440}
+{{- end -}}
+
 {{/* Rejects values that the schema cannot check, because they depend on each other or on the installed release. */}}
 {{- define "kluis.validate" -}}
 {{- $first := first .Values.regions -}}

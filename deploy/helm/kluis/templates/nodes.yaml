@@ -147,8 +147,8 @@ spec:
         - {name: run, emptyDir: {medium: Memory, sizeLimit: 1Mi}}
         - {name: scripts, configMap: {name: {{ $name }}-scripts}}
         - {name: config, configMap: {name: {{ $name }}-config}}
-        - {name: tls, secret: {secretName: {{ $name }}-tls-{{ $site.name }}, defaultMode: 0440}}
-        - {name: digests, secret: {secretName: {{ $name }}-digests, defaultMode: 0440}}
+        - {name: tls, secret: {{ include "kluis.requiredSecret" (list $ (print $name "-tls-" $site.name)) }}}
+        - {name: digests, secret: {{ include "kluis.requiredSecret" (list $ (print $name "-digests")) }}}
         # Only the init container gets a token for the Kubernetes API.
         - name: api
           projected:
@@ -159,12 +159,16 @@ spec:
                   items: [{path: namespace, fieldRef: {fieldPath: metadata.namespace}}]
         {{- if $https }}
         - name: https
-          secret: {secretName: {{ $.Values.https.existingSecret | default (print $name "-https") | quote }}, defaultMode: 0440}
+          secret: {{ include "kluis.requiredSecret" (list $ ($.Values.https.existingSecret | default (print $name "-https"))) }}
         {{- end }}
         {{- if not $site.witness }}
-        # A cluster with another kind of seal, such as shares, has no such Secret.
         - name: seal
-          secret: {secretName: {{ $name }}-seal, defaultMode: 0440, optional: {{ hasKey ($.Values.config.servers | default dict) "seal_file" }}}
+          {{- if hasKey ($.Values.config.servers | default dict) "seal_file" }}
+          # A cluster with another kind of seal, such as shares, has no such Secret.
+          secret: {secretName: {{ $name }}-seal, defaultMode: 0440, optional: true}
+          {{- else }}
+          secret: {{ include "kluis.requiredSecret" (list $ (print $name "-seal")) }}
+          {{- end }}
         {{- with $.Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
