@@ -15,6 +15,7 @@
  */
 #include "server/raft/group/reserve.h"
 
+#include "common/alloc.h"
 #include "server/core/entry.h"
 #include "server/core/move/kind.h"
 #include "server/core/records/firewall.h"
@@ -281,8 +282,6 @@ static bool takes_effect(struct kl_group *g, struct kl_bytes command, struct tri
            t->result->time_ms == t->time_ms;
 }
 
-/* A loop that undoes its own deletions adds only events. It is stopped if they make up most of the
- * vault, so that a vault with much content can still recover an object. */
 static bool is_mostly_events(struct kl_group *g, const char *vault)
 {
     uint64_t bytes;
@@ -291,11 +290,46 @@ static bool is_mostly_events(struct kl_group *g, const char *vault)
            kl_vault_sizes_events(g->sizes, vault) > bytes / 2;
 }
 
-static bool enables_version(struct trial *t)
+/* Returns the time of the deletion that a successful command undoes, or of the last change of a
+ * version that it enables. Returns 0 for other commands. */
+static uint64_t undone_ms(struct trial *t)
 {
-    const Kluis__Store__VersionMeta *old = version_before(t);
+    const Kluis__Log__Command *c = t->command;
+    const Kluis__Store__VaultRecord *vault = vault_before(t, kl_command_vault(c));
+    const Kluis__Store__VersionMeta *old;
+    Kluis__Store__ObjectRecord *object = NULL;
+    Kluis__Store__DeletedVersionRecord *version = NULL;
 
-    return old != NULL && !old->attributes->enabled && t->result->version->attributes->enabled;
+    switch (c->op_case) {
+    case KLUIS__LOG__COMMAND__OP_OBJECT_RECOVER:
+        return vault != NULL &&
+                       kl_core_object(&t->read.view, &t->arena, kl_pb_view(vault->vault_id),
+                                      c->object_recover->kind, c->object_recover->name,
+                                      KL_WANT_DELETED, &object) == KL_OK
+                   ? object->deleted_ms
+                   : 0;
+    case KLUIS__LOG__COMMAND__OP_VERSION_RECOVER:
+        return kl_core_version_deleted(
+                   &t->read.view, &t->arena, kl_pb_view(t->result->object->object_id),
+                   kl_pb_view(c->version_recover->version_id), &version) == KL_OK
+                   ? version->deleted_ms
+                   : 0;
+    default:
+        old = version_before(t);
+        return old != NULL && !old->attributes->enabled && t->result->version->attributes->enabled
+                   ? old->attributes->updated_ms
+                   : 0;
+    }
+}
+
+/* Slows a loop that undoes its own deletions, and so adds only events, to one round per hour. The
+ * refusal must end long before the purge, which can be due before the events expire. */
+static bool undoes_too_soon(struct trial *t)
+{
+    Kluis__Store__GroupRecord *group = NULL;
+
+    return kl_core_group(&t->read.view, &t->arena, &group) == KL_OK &&
+           t->time_ms < undone_ms(t) + group->day_ms / 24;
 }
 
 static bool enlarges_vault(struct kl_group *g, struct kl_bytes command, struct trial *t)
@@ -312,10 +346,11 @@ static bool enlarges_vault(struct kl_group *g, struct kl_bytes command, struct t
     case KLUIS__LOG__COMMAND__OP_OBJECT_UPDATE:
         return takes_effect(g, command, t) &&
                (enlarges_version(t) ||
-                (is_mostly_events(g, kl_command_vault(c)) && enables_version(t)));
+                (is_mostly_events(g, kl_command_vault(c)) && undoes_too_soon(t)));
     case KLUIS__LOG__COMMAND__OP_OBJECT_RECOVER:
     case KLUIS__LOG__COMMAND__OP_VERSION_RECOVER:
-        return is_mostly_events(g, kl_command_vault(c)) && takes_effect(g, command, t);
+        return is_mostly_events(g, kl_command_vault(c)) && takes_effect(g, command, t) &&
+               undoes_too_soon(t);
     case KLUIS__LOG__COMMAND__OP_OBJECT_POLICY:
         return takes_effect(g, command, t) && judge_policy(t, c->object_policy) == REFUSED;
     case KLUIS__LOG__COMMAND__OP_ITEM_PUT: /* The other kinds are few, or control access. */

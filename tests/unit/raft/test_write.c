@@ -134,3 +134,35 @@ TEST(write, undoing_enlarges_a_vault_of_events)
     CHECK(!enlarges(lab, enable(false)) && !enlarges(lab, object_delete("team", "switched")));
     lab_free(lab);
 }
+
+/* Events stay for as long as the shortest retention, so a lasting refusal would lose the secret. */
+TEST(write, a_vault_of_events_can_recover_before_the_purge)
+{
+    Kluis__Log__Command *create = vault_create("team", 1);
+    struct lab *lab = lab_new();
+
+    lab_start(lab, 1, 1);
+    lab_init_group(lab);
+    commit(lab, level_raise(KL_LEVEL_NEWEST));
+    create->vault_create->vault->version_deletion = true;
+    commit(lab, create);
+    commit(lab, object_set("team", 1, "switched", 2, 2));
+    commit(lab, object_set("team", 1, "switched", 2, 3));
+    commit(lab, object_set("team", 1, "deleted", 4, 4));
+    commit(lab, versions_delete("team", "switched", 2, 0));
+    commit(lab, object_delete("team", "deleted"));
+    for (unsigned i = 0; i < 30; i++) {
+        commit(lab, enable(true));
+        commit(lab, enable(false));
+    }
+    CHECK(enlarges(lab, version_recover("team", "switched", 2)));
+    lab->later_ms = KL_DAY_MS / 24;
+    commit(lab, vault_update("team"));
+    CHECK(!enlarges(lab, object_recover("team", "deleted")));
+    CHECK(!enlarges(lab, version_recover("team", "switched", 2)));
+    CHECK(!enlarges(lab, enable(true)));
+    commit(lab, object_recover("team", "deleted"));
+    commit(lab, object_delete("team", "deleted"));
+    CHECK(enlarges(lab, object_recover("team", "deleted")));
+    lab_free(lab);
+}
