@@ -12,7 +12,6 @@
 
 #include "common/base64.h"
 #include "common/os/datetime.h"
-#include "server/core/level.h"
 #include "server/gateway/keyvault/data.h"
 #include "server/gateway/odata.h"
 #include "server/handlers/vaults/audit.h"
@@ -201,24 +200,11 @@ static void ask_node(struct kl_exchange *x, const Kluis__V1__AuditNode *node, co
     s->cursors[s->n++].page = page;
 }
 
-/* Returns false during an upgrade. No copies exist yet, and the next page may go to a node that
- * cannot read their part of $skiptoken. */
-static bool may_have_copies(const struct kl_node_view *node)
-{
-    for (size_t i = 0; node->level != NULL && i < node->nodes_n; i++) {
-        if ((node->nodes[i].marks & KL_NODE_REMOVED) == 0 &&
-            node->level(node->ctx, node->nodes[i].node_id) == KL_LEVEL_19) {
-            return false;
-        }
-    }
-    return true;
-}
-
 static void ask_nodes(struct kl_exchange *x, const Kluis__V1__AuditListResponse *first,
                       const char *skiptoken, struct search *s)
 {
     s->request.list_nodes = false;
-    s->request.with_copies = may_have_copies(x->o->node);
+    s->request.with_copies = kl_audit_may_have_copies(x->o->node);
     s->request.page_size = KL_PAGE_MAX;
     s->request.vault_created_ms = first->vault_created_ms;
     for (size_t i = 0; i < first->n_nodes; i++) {

@@ -9,6 +9,7 @@
 #include "server/handlers/vaults/audit.h"
 
 #include "server/audit/audit.h"
+#include "server/core/level.h"
 #include "server/core/move/move.h"
 #include "server/core/records/feed.h"
 #include "server/handlers/parts.h"
@@ -283,6 +284,17 @@ static bool asks_for_assignments(const struct kl_audit_query *q)
     return q->filter.n_operations != 0 &&
            (kl_audit_selects_operation(q, KL_RPC(Roles, Assign)->audit_name) ||
             kl_audit_selects_operation(q, KL_RPC(Roles, Unassign)->audit_name));
+}
+
+bool kl_audit_may_have_copies(const struct kl_node_view *node)
+{
+    for (size_t i = 0; node->level != NULL && i < node->nodes_n; i++) {
+        if ((node->nodes[i].marks & KL_NODE_REMOVED) == 0 &&
+            node->level(node->ctx, node->nodes[i].node_id) == KL_LEVEL_19) {
+            return false;
+        }
+    }
+    return true;
 }
 
 /* A node that no longer holds a vault cannot check the permissions for List. The cluster does not

@@ -13,5 +13,8 @@ KL_MUST_USE enum kl_status kl_audit_list_nodes(const struct kl_node_view *node,
                                                struct kl_arena *arena,
                                                const struct kl_audit_query *query,
                                                uint64_t moved_ms, Kluis__V1__AuditListResponse *r);
+/* Returns false during an upgrade. No copies exist yet, and the next page may go to a node that
+ * cannot read their part of $skiptoken. */
+bool kl_audit_may_have_copies(const struct kl_node_view *node);
 
 #endif
