@@ -77,6 +77,7 @@ class Link:
     def __init__(self, port, bytes_per_s=None):
         self.port, self.bytes_per_s, self.cut = port, bytes_per_s, False
         self.connections, self.delay_s = 0, 0.0
+        self.before_data = lambda: None  # The data of both directions waits for this function.
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.address = "127.0.0.1:%d" % self.listener.getsockname()[1]
         threading.Thread(target=self.accept, daemon=True).start()
@@ -96,6 +97,7 @@ class Link:
     def relay(self, source, target):
         with source, contextlib.suppress(OSError):
             while (data := source.recv(65536)) and not self.cut:
+                self.before_data()
                 if self.delay_s:
                     time.sleep(self.delay_s)
                 if self.bytes_per_s:

@@ -1,24 +1,39 @@
 """test_audit_copies.py KLUISD KLUIS: tests that the record of a change survives the node that served the call."""
 import contextlib
 import json
-import signal
 import sys
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from test_audit_search import NODES, Audited, column, path_of
-from three_nodes import pause, until
+from test_audit_search import NODES, NOT_FOUND, Audited, column, now, path_of
+from three_nodes import STEADY_LEADER, Link, until
 
 CHANGES = ["SecretDelete", "SecretPurge", "VaultPatch", "RoleAssignmentSet"]
 BURST = 120  # These deletions need several pages over HTTPS.
+ATTEMPTS = 5
 
 
 class ShortDays(Audited):
-    cluster_settings = "election_timeout_ms = 1500\ntest_cluster = yes\nday_ms = 1000\n"
+    """The nodes reach each other through links."""
+
+    cluster_settings = STEADY_LEADER + "test_cluster = yes\nday_ms = 2000\n"
+
+    def __init__(self, *programs):
+        super().__init__(*programs)
+        self.links = {n: Link(self.ports[n]["peer"]) for n in NODES}
+
+    def configuration(self, n, token_sha256):
+        text = super().configuration(n, token_sha256)
+        for link in self.links.values():
+            text = text.replace(f"peer_address = 127.0.0.1:{link.port}\n", f"peer_address = {link.address}\n")
+        return text.replace("[this]\n", f"[this]\nlisten_peer = 127.0.0.1:{self.links[n].port}\n")
+
+    def before_peer_data(self, function):
+        for link in self.links.values():
+            link.before_data = function
 
     def as_owner(self, vault, n):
         https = self.vault(vault, n)
-        https.headers["Authorization"] = f"Bearer {self.access_token(self.owner, n)}"
+        https.headers["Authorization"] = "Bearer " + until("a login", lambda: self.access_token(self.owner, n))
         return https
 
     def await_search(self, who=None):
@@ -76,62 +91,71 @@ def records_outlive_their_node(c):
     assert changes() == before
 
 
+def written_part(path):
+    """Leaves out the megabytes of zeros in an open segment, because reading them would stall the links."""
+    data = b""
+    with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
+        while (block := file.read(1 << 16)).count(0) < len(block):
+            data += block
+    return data
+
+
 def kill_leader_during(c, name, method, path, body=None):
-    """Kills n1 when it has sent a change to the other nodes, but has not heard their answer."""
+    """Kills n1 when another node has logged a change, before the acknowledgement passes a link.
+
+    Pausing the others would not do, because they must first confirm the caller's permissions.
+    """
     def logged(n):
-        count = 0
-        for file in Path(f"data-{n}/g1/log").iterdir():
-            with contextlib.suppress(FileNotFoundError):
-                count += file.read_bytes().count(name.encode())
-        return count
+        return sum(written_part(path).count(name.encode()) for path in Path(f"data-{n}/g1/log").iterdir())
 
-    def has_other_leader():
-        status = c.attempt(f"cluster status -o json --node {c.endpoint(2)} --timeout 1").stdout
-        return any(group["leaderId"] in NODES[1:] for group in json.loads(status or "{}").get("groups", ()))
-
-    def send():
-        with contextlib.suppress(OSError):
-            https.send(method, path, body)
+    def kill_once_logged():
+        if any(logged(n) > before for n in NODES[1:]):
+            leader.kill()
 
     c.lead(1)
     until("all logs to have the earlier changes", lambda: len({logged(n) for n in NODES}) == 1)
-    https, before = c.as_owner("team", 1), logged(1)
-    followers = [c.processes[n] for n in NODES[1:]]
-    for follower in followers:
-        pause(follower)
-    with ThreadPoolExecutor() as pool:
-        sent = pool.submit(send)
-        until("the proposal", lambda: logged(1) > before or sent.done())
-        # A kill would reset the connections, and discard the messages that the others have not read.
-        pause(c.processes[1])
-        for follower in followers:
-            follower.send_signal(signal.SIGCONT)
-        until("the others to read them", lambda: logged(2) > before or has_other_leader())
-        c.kill(1)
+    https, before, leader = c.as_owner("team", 1), logged(1), c.processes[1]
+    c.before_peer_data(kill_once_logged)
+    with contextlib.suppress(OSError):
+        https.send(method, path, body)
+    c.before_peer_data(lambda: None)
+    c.kill(1)
     c.await_search()
 
 
+def has_own_record(c, options):
+    """On a busy machine, n1 can lose its leadership and finish the call before it is killed."""
+    return any("copied_from" not in r["details"] for r in json.loads(c.try_search(options).stdout))
+
+
 def a_set_leaves_a_gap(c):
-    kill_leader_during(c, "unrecorded", "PUT", "/secrets/unrecorded", {"value": "v"})
-    c.start(1)
-    c.await_node(1)
-    c.search("--object secret/unrecorded --operation SecretSet", gaps=["n1 dropped"])
+    for name in (f"unrecorded-{i}" for i in range(ATTEMPTS)):
+        options = f"--object secret/{name} --operation SecretSet --since {now()}"
+        kill_leader_during(c, name, "PUT", f"/secrets/{name}", {"value": "v"})
+        c.start(1)
+        c.await_node(1)
+        if not has_own_record(c, options):
+            c.kluis(f"secret show --vault-name team --name {name}")
+            c.search(options, gaps=["n1 dropped"])
+            return
+    raise AssertionError("n1 was never killed during a set")
 
 
 def a_purge_has_one_record(c):
-    for name in "first", "second", "third":
+    for name in (f"purged-{i}" for i in range(ATTEMPTS)):
         for command in "set --value v", "delete":
             c.kluis(f"secret {command} --vault-name team --name {name}")
-        options = f"--vault-name team --object secret/{name} --operation SecretPurge --result OK"
+        options = f"--vault-name team --object secret/{name} --operation SecretPurge --since {now()}"
         kill_leader_during(c, name, "DELETE", f"/deletedsecrets/{name}")
-        found = c.search(options, c.owner, ["n1 unreachable"])
+        found = c.search(f"{options} --result OK", c.owner, ["n1 unreachable"])
         c.start(1)
         c.await_node(1)
-        if not c.succeeds(f"secret show-deleted --vault-name team --name {name}"):
+        if not has_own_record(c, options):
+            assert c.attempt(f"secret show-deleted --vault-name team --name {name}").returncode == NOT_FOUND
             assert column(found, "principal") == ["owner"], found
             assert essence(c.search(options, c.owner, ["n1 dropped"])) == essence(found)
             return
-    raise AssertionError("no purge reached the other nodes")
+    raise AssertionError("n1 was never killed during a purge")
 
 
 def main():
