@@ -1,4 +1,5 @@
 /* Tests HSM keys on real nodes, each of which has its own SoftHSM token. */
+#include "common/formats/recovery_file.h"
 #include "tests/cluster/harness/tokens.h"
 #include "tests/lib/byok.h"
 #include "tests/lib/softhsm.h"
@@ -172,8 +173,8 @@ static void check_backups(struct tokens *t, const char *first, EVP_PKEY *public)
     char out[TEXT_LEN];
 
     CHECK_EQ(kluis_key_backup(t->client, VAULT, "rsa", CALL_MS, &blob), KLUIS_OK);
-    CHECK_EQ(kl_get_be32((const uint8_t *)blob->data + 8),
-             3); /* a format that no earlier release reads */
+    /* No release without HSM keys reads format 3. */
+    CHECK_EQ(kl_get_be32((const uint8_t *)blob->data + 8), 3 + KL_CARRIES_KEY);
     cluster_make_vault(t->client, "other");
     CHECK_EQ(kluis_key_restore(t->client, "other", blob->data, blob->len, CALL_MS, NULL), KLUIS_OK);
     kluis_blob_free(blob);
