@@ -325,7 +325,7 @@ enum kluis_status rest_call(struct rest *r, const char *vault, unsigned timeout_
     }
     build_request(r, vault, op, &q);
     st = read_answer(r, send_request(r, &q, until_us), op, out);
-    if (st != KLUIS_UNAUTHENTICATED) {
+    if (st != KLUIS_UNAUTHENTICATED || r->o.keeps_token) {
         return st;
     }
     /* The token has expired. With a new token the request counts as a new one, so it is repeated

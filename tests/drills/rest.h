@@ -15,6 +15,7 @@ struct rest_options {
     size_t hosts_n;
     const char *ca_file;
     const char *client_id, *client_secret;
+    bool keeps_token; /* rest_call() does not log in again when its token is refused. */
 };
 
 struct rest;

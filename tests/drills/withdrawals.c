@@ -12,9 +12,11 @@
 
 #define SECRET    "db"
 #define NEW_VALUE "new"
+#define FORBIDDEN "forbidden" /* The secret that a principal tries to write after its withdrawal. */
 
 enum {
     SETUP_MS = 60000,
+    ANSWERS_MS = 120000,
     CHANGE_MS = 5000,
     ASK_MS = 2000,
     POLL_MS = 50,
@@ -28,16 +30,17 @@ enum action { READ, WRITE, LOG_IN };
 static const struct question {
     enum change change;
     enum action action;
-    const char *violation;
+    enum kluis_status expected; /* The only status that shows that a node obeys the change. */
+    const char *what;
 } questions[] = {
-    {VALUE, READ, "returned a replaced value"},
-    {ROLE, READ, "let a principal read after its role was removed"},
-    {ROLE, WRITE, "let a principal write after its role was removed"},
-    {POLICY, READ, "let a principal read after its access policy was removed"},
-    {POLICY, WRITE, "let a principal write after its access policy was removed"},
-    {PRINCIPAL, READ, "let a disabled principal read"},
-    {PRINCIPAL, WRITE, "let a disabled principal write"},
-    {PRINCIPAL, LOG_IN, "let a disabled principal log in"},
+    {VALUE, READ, KLUIS_OK, "a read of a replaced value"},
+    {ROLE, READ, KLUIS_FORBIDDEN, "a read with a removed role"},
+    {ROLE, WRITE, KLUIS_FORBIDDEN, "a write with a removed role"},
+    {POLICY, READ, KLUIS_FORBIDDEN, "a read with a removed access policy"},
+    {POLICY, WRITE, KLUIS_FORBIDDEN, "a write with a removed access policy"},
+    {PRINCIPAL, READ, KLUIS_UNAUTHENTICATED, "a read by a disabled principal"},
+    {PRINCIPAL, WRITE, KLUIS_UNAUTHENTICATED, "a write by a disabled principal"},
+    {PRINCIPAL, LOG_IN, KLUIS_UNAUTHENTICATED, "a login of a disabled principal"},
 };
 enum {
     QUESTIONS = sizeof questions / sizeof questions[0],
@@ -60,6 +63,7 @@ struct call {
     unsigned node, timeout_ms;
     struct rest *rest; /* NULL if the call uses RPC. */
     bool after_change;
+    bool answered; /* The node has obeyed or violated the change. Other errors show neither. */
     enum kluis_status status;
     struct workload_answer answer;
     pthread_t thread;
@@ -72,7 +76,8 @@ struct withdrawals {
     struct party parties[CHANGES];
     struct call calls[CALLS];
     size_t calls_n;
-    unsigned checked, fresh_reads;
+    unsigned asked, obeyed; /* These count only the calls after a change. */
+    bool login_answered;
     atomic_bool stop;
 };
 
@@ -191,26 +196,29 @@ static enum kluis_status log_in(struct kluis_client *client, const struct party 
 /* A new RPC client knows no leader, so its call goes to the node first. */
 static void *make_call(void *arg)
 {
-    static const struct workload_op ops[] = {
-        [READ] = {.kind = KL_HISTORY_GET, .name = SECRET},
-        [WRITE] = {.kind = KL_HISTORY_SET, .name = "written", .value = "x"}};
+    static const struct workload_op read = {.kind = KL_HISTORY_GET, .name = SECRET},
+                                    write = {.kind = KL_HISTORY_SET,
+                                             .name = "written",
+                                             .value = "x"},
+                                    forbidden_write = {
+                                        .kind = KL_HISTORY_SET, .name = FORBIDDEN, .value = "x"};
     struct call *c = arg;
     const struct party *p = c->party;
     const enum action action = c->question->action;
     struct kluis_client *client = NULL;
+    const struct workload_op *op;
 
     c->answer = (struct workload_answer){.emergency = false};
     c->after_change = p->changed;
+    op = action == READ ? &read : c->after_change ? &forbidden_write : &write;
     if (c->rest != NULL) {
-        c->status = action == LOG_IN
-                        ? rest_log_in(c->rest, c->timeout_ms)
-                        : rest_call(c->rest, p->vault, c->timeout_ms, &ops[action], &c->answer);
+        c->status = action == LOG_IN ? rest_log_in(c->rest, c->timeout_ms)
+                                     : rest_call(c->rest, p->vault, c->timeout_ms, op, &c->answer);
         return NULL;
     }
     client = open_at(p->w->d, c->node, action == LOG_IN ? NULL : p->token);
-    c->status = action == LOG_IN
-                    ? log_in(client, p, c->timeout_ms, NULL)
-                    : workload_rpc(client, p->vault, c->timeout_ms, &ops[action], &c->answer);
+    c->status = action == LOG_IN ? log_in(client, p, c->timeout_ms, NULL)
+                                 : workload_rpc(client, p->vault, c->timeout_ms, op, &c->answer);
     kluis_close(client);
     return NULL;
 }
@@ -219,6 +227,7 @@ static void start_calls(struct withdrawals *w, unsigned timeout_ms)
 {
     for (struct call *c = w->calls; c < w->calls + w->calls_n; c++) {
         c->timeout_ms = timeout_ms;
+        c->answered = false;
         must(pthread_create(&c->thread, NULL, make_call, c) == 0, "start a thread");
     }
 }
@@ -228,23 +237,80 @@ void withdrawals_ask(struct withdrawals *w)
     start_calls(w, ASK_MS);
 }
 
+static const char *protocol_of(const struct call *c)
+{
+    return drill_protocol_name(c->rest == NULL ? DRILL_RPC : DRILL_HTTPS);
+}
+
+static void judge(struct withdrawals *w, struct call *c)
+{
+    const struct question *q = c->question;
+
+    if (!c->after_change) {
+        return;
+    }
+    w->asked++;
+    if (c->status != KLUIS_OK && c->status != q->expected) {
+        return;
+    }
+    c->answered = true;
+    w->login_answered |= q->action == LOG_IN;
+    if (q->change == VALUE ? strcmp(c->answer.value, NEW_VALUE) == 0 : c->status != KLUIS_OK) {
+        w->obeyed++;
+    } else {
+        drill_broken(w->d, "n%u allowed %s, over %s", c->node + 1, q->what, protocol_of(c));
+    }
+}
+
 void withdrawals_check(struct withdrawals *w)
 {
     for (struct call *c = w->calls; c < w->calls + w->calls_n; c++) {
         (void)pthread_join(c->thread, NULL);
-        if (!c->after_change) {
-            continue;
+        judge(w, c);
+    }
+}
+
+/* One answer is enough for all logins, because the leader throttles them after five refusals. */
+static bool lacks_answer(const struct withdrawals *w, const struct call *c)
+{
+    return c->question->action == LOG_IN ? !w->login_answered : !c->answered;
+}
+
+/* Repeats each call until its node has answered, which all nodes of a healthy cluster must do. */
+static void require_answers(struct withdrawals *w)
+{
+    uint64_t until;
+
+    start_calls(w, CHANGE_MS);
+    withdrawals_check(w);
+    until = harness_now_us() + ANSWERS_MS * 1000ULL;
+    for (struct call *c = w->calls; c < w->calls + w->calls_n; c++) {
+        while (lacks_answer(w, c) && harness_now_us() < until) {
+            harness_sleep_ms(POLL_MS);
+            (void)make_call(c);
+            judge(w, c);
         }
-        w->checked++;
-        if (c->status != KLUIS_OK) {
-            continue;
+        if (lacks_answer(w, c)) {
+            drill_broken(w->d, "n%u answered %s with %s instead of %s, over %s", c->node + 1,
+                         c->question->what, kluis_status_name(c->status),
+                         kluis_status_name(c->question->expected), protocol_of(c));
+            return;
         }
-        if (c->question->change == VALUE && strcmp(c->answer.value, NEW_VALUE) == 0) {
-            w->fresh_reads++;
-            continue;
-        }
-        drill_broken(w->d, "n%u %s, over %s", c->node + 1, c->question->violation,
-                     drill_protocol_name(c->rest == NULL ? DRILL_RPC : DRILL_HTTPS));
+    }
+}
+
+/* Finds a write that was applied although its caller got an error, such as a timeout. */
+static void check_nothing_was_written(struct withdrawals *w, const char *vault)
+{
+    struct kluis_secret *secret = NULL;
+    const enum kluis_status st =
+        kluis_secret_get(w->client, vault, FORBIDDEN, NULL, SETUP_MS, &secret);
+
+    kluis_secret_free(secret);
+    if (st == KLUIS_OK) {
+        drill_broken(w->d, "a principal wrote to %s after its withdrawal", vault);
+    } else if (st != KLUIS_NOT_FOUND) {
+        drill_broken(w->d, "cannot read %s after the withdrawals: %s", vault, kluis_last_error());
     }
 }
 
@@ -322,7 +388,8 @@ static void add_call(struct withdrawals *w, unsigned node, enum drill_protocol p
                                                   .hosts_n = 1,
                                                   .ca_file = cluster_ca(w->d->cluster),
                                                   .client_id = c->party->client_id,
-                                                  .client_secret = c->party->secret});
+                                                  .client_secret = c->party->secret,
+                                                  .keeps_token = question->change == PRINCIPAL});
         must(c->rest != NULL, "open a client");
     }
     (void)make_call(c);
@@ -375,12 +442,11 @@ void withdrawals_end(struct withdrawals *w)
     for (size_t i = 0; i < CHANGES; i++) {
         (void)pthread_join(w->parties[i].thread, NULL);
     }
-    start_calls(w, CHANGE_MS);
-    withdrawals_check(w);
-    if (w->fresh_reads == 0) {
-        drill_broken(w->d, "no node returned the new value");
-    }
-    drill_event(w->d, "%u calls after a withdrawal or a new value were checked", w->checked);
+    require_answers(w);
+    check_nothing_was_written(w, w->by_role);
+    check_nothing_was_written(w, w->by_policy);
+    drill_event(w->d, "%u of %u calls after a change were denied or returned the new value",
+                w->obeyed, w->asked);
     delete_all(w);
     for (size_t i = 0; i < w->calls_n; i++) {
         rest_free(w->calls[i].rest);
