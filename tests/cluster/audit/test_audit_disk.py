@@ -64,17 +64,24 @@ def spend_reserve(c, n):
 
 
 def logs_fit_the_disk(c):
+    def reads_rotate_the_log():
+        c.lead(1)  # Only the leader writes records.
+        for _ in range(700):
+            https.ask("GET", "/secrets/s0")
+        return rotated.exists()
+
+    rotated = Path("audit-1/audit.log.1")
     https = c.vault("team", 1)
     for name in NAMES:
         https.ask("PUT", f"/secrets/{name}", {"value": "v"})
-    for _ in range(700):
-        https.ask("GET", "/secrets/s0")
-    assert 0 < Path("audit-1/audit.log.1").stat().st_size < DISK_BYTES / 9
+    until("a rotation", reads_rotate_the_log)
+    assert 0 < rotated.stat().st_size < DISK_BYTES / 9
 
 
 def reads_use_the_reserve(c):
     https = c.vault("team", 1)
     https.headers["Authorization"] = "Bearer " + until("a login", lambda: c.access_token(c.owner, 1))
+    c.lead(1)
     fill(1)
     for name in NAMES:
         https.ask("GET", f"/secrets/{name}")

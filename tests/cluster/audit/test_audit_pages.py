@@ -31,19 +31,26 @@ def check_listed(c, names):
 
 
 def delete_in_a_burst(c):
+    """Returns whether n1 has served all deletions. On a busy machine, it can lose its leadership meanwhile."""
     def delete(names):
         https = c.vault("team", 1)
         for name in names:
             https.ask("PUT", f"/secrets/{name}", {"value": "v"})
             https.ask("DELETE", f"/secrets/{name}")
 
+    c.lead(1)
     with ThreadPoolExecutor(10) as pool:
         list(pool.map(delete, [NAMES[i::10] for i in range(10)]))
+    lines = Path("data-1/audit.log").read_text().splitlines()
+    return [json.loads(line)["status"] for line in lines if "Secrets/Delete" in line] == ["OK"] * len(NAMES)
+
+
+def give_the_copies_one_time(c):
+    """The copies get the time that they would have if all calls had been proposed together."""
     for n in NODES:
         until("the copies", lambda: len(copies(n).read_text().split("Secrets/Delete")) > len(NAMES))
     for n in NODES:
         c.kill(n)
-    # The copies get the time that they would have if all calls had been proposed together.
     for n in NODES:
         lines = [json.loads(line) for line in copies(n).read_text().splitlines()]
         deletions = [line for line in lines if line["method"].endswith("Secrets/Delete")]
@@ -93,11 +100,16 @@ def the_serving_node_lost_a_record(c):
 
 
 def main():
-    with Audited(*sys.argv[1:3]) as cluster:
-        cluster.prepare()
-        cluster.lead(1)
-        for step in delete_in_a_burst, another_node_is_down, the_serving_node_is_down, the_serving_node_lost_a_record:
-            step(cluster)
+    programs = [Path(path).resolve() for path in sys.argv[1:3]]  # Each cluster changes the current directory.
+    for _ in range(3):
+        with Audited(*programs) as cluster:
+            cluster.prepare()
+            if delete_in_a_burst(cluster):
+                for step in (give_the_copies_one_time, another_node_is_down, the_serving_node_is_down,
+                             the_serving_node_lost_a_record):
+                    step(cluster)
+                return
+    raise AssertionError("n1 never served a whole burst")
 
 
 if __name__ == "__main__":
