@@ -1,5 +1,6 @@
 /*
- * Shares the reserve of a full disk among callers, so that each can still take access away.
+ * Shares the reserve of a full disk among callers, so that each can still take access away, and
+ * undo a deletion before its purge.
  *
  * Clients often send a whole resource back with one member changed, so a command alone does not
  * show what it does. The leader therefore applies it to a scratch batch, and examines the result.
@@ -252,8 +253,15 @@ static enum verdict judge(struct trial *t)
     case KLUIS__LOG__COMMAND__OP_VAULT_PURGE:
         return UNLIMITED;
     default:
-        return URGENT;
+        return kl_reserve_is_recovery(c) ? ORDINARY : URGENT;
     }
+}
+
+bool kl_reserve_is_recovery(const Kluis__Log__Command *c)
+{
+    return c->op_case == KLUIS__LOG__COMMAND__OP_OBJECT_RECOVER ||
+           c->op_case == KLUIS__LOG__COMMAND__OP_VERSION_RECOVER ||
+           c->op_case == KLUIS__LOG__COMMAND__OP_VAULT_RECOVER;
 }
 
 bool kl_reserve_may_restrict(const Kluis__Log__Command *c)

@@ -6,6 +6,9 @@
 
 /* Returns true for the kinds of update that can take access away. */
 bool kl_reserve_may_restrict(const Kluis__Log__Command *c);
+/* Returns true for a command that undoes a deletion. It adds no content, and must be possible on a
+ * full disk, because scheduled purges continue there. */
+bool kl_reserve_is_recovery(const Kluis__Log__Command *c);
 
 /* Returns true if the proposal may enter the log of a group that lacks space, and charges it to its
  * caller. The leader must be ready and have no backlog, and kl_group_refuses() must be false. */

@@ -345,7 +345,8 @@ static bool may_use_reserve(struct kl_bytes command)
 {
     Kluis__Log__Command *c =
         kluis__log__command__unpack(&kl_pb_allocator, command.len, command.ptr);
-    const bool may = c != NULL && (leads_to_space(c) || kl_reserve_may_restrict(c));
+    const bool may =
+        c != NULL && (leads_to_space(c) || kl_reserve_may_restrict(c) || kl_reserve_is_recovery(c));
 
     kl_pb_wipe_free((ProtobufCMessage *)c, &kl_pb_allocator);
     return may;

@@ -1,4 +1,4 @@
-"""test_containment.py KLUISD KLUIS: tests that access can be taken away on three full disks.
+"""test_containment.py KLUISD KLUIS: tests that access can be taken away, and a deletion undone, on three full disks.
 
 The test mounts small file systems, so it skips itself if it cannot have a mount namespace.
 """
@@ -113,6 +113,20 @@ def objects_can_be_restricted(cluster):
         assert shop.send("GET", f"/secrets/{name}")[0] == 403
 
 
+def deletions_can_be_undone(cluster):
+    """Scheduled purges continue on full disks, so a refused recovery could lose the object."""
+    cluster.kluis("secret delete --vault-name kept --name db")
+    cluster.kluis("vault delete --name kept")
+    cluster.kluis("vault recover --name kept")
+    kept = cluster.vault("kept", 2)
+    kept.ask("POST", "/deletedsecrets/db/recover")
+    old = cluster.kluis("secret list-versions --vault-name kept --name db")[0]["id"].rsplit("/", 1)[1]
+    cluster.kluis(f"secret version delete --vault-name kept --name db --version {old}")
+    cluster.kluis(f"secret version recover --vault-name kept --name db --version {old}")
+    assert kept.ask("GET", f"/secrets/db/{old}")["value"] == "x"
+    assert kept.send("PUT", "/secrets/db", {"value": "y"})[0] == 507
+
+
 def vaults_can_be_closed(cluster):
     arm = cluster.management(3)
 
@@ -151,9 +165,14 @@ def main():
         cluster.kluis(f"vault set-policy --name large --object-id {service['id']} "
                       "--secret-permissions set delete")
         prepare_shop(cluster, service["id"])
+        cluster.kluis("vault create --name kept")
+        cluster.kluis("vault update --name kept --enable-version-deletion")
+        for _ in range(2):
+            cluster.kluis("secret set --vault-name kept --name db --value x")
         writer = writer_gets_only_its_share(cluster, service)
         reader_leaves_the_reserve(cluster)
         objects_can_be_restricted(cluster)
+        deletions_can_be_undone(cluster)
         vaults_can_be_closed(cluster)
         cluster.kluis(f"vault delete-policy --name large --object-id {service['id']}")
         assert writer.send("PATCH", "/secrets/s/", OFF)[0] == 403
