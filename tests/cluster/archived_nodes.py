@@ -26,6 +26,7 @@ def await_stored_regions():
 class Archived(Cluster):
     """Has two vault groups. The archiver logs in as a principal that may do nothing else."""
 
+    group_ids = (0, 1, 17)
     archiver = None
     action = "Kluis.Cluster/nodes/backup/action"
     destination = "archive"

@@ -153,6 +153,7 @@ class Https:
 class Cluster:
     """Runs in a temporary directory, which is the current one until the cluster is closed."""
 
+    group_ids = (0, 1)
     cluster_settings = ""  # More lines for the section [cluster].
 
     def __init__(self, kluisd, kluis):
@@ -273,8 +274,8 @@ rights = *, secrets/purge, keys/purge, certificates/purge, vaults/purge
                        for problem in node.get("problems") or () if problem["kind"] == kind)
 
     def lead(self, n):
-        """Makes the node the leader of both groups."""
-        for group in (0, 1):
+        """Makes the node the leader of all groups."""
+        for group in self.group_ids:
             until(f"node {n} to lead", lambda: self.succeeds(f"cluster move-leader --group {group} --to n{n}"))
 
     def access_token(self, service, n):

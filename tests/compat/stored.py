@@ -10,11 +10,13 @@ import time
 
 from releases import LAST, Release, install_at_once, upgrade
 from archived_nodes import Archived, stamp
-from three_nodes import Cluster, until
+from three_nodes import STEADY_LEADER, Cluster, until
 
 
 class Audited(Archived):
     """Writes audit logs that can be verified."""
+
+    cluster_settings = STEADY_LEADER
 
     def configuration(self, n, token_sha256):
         return super().configuration(n, token_sha256).replace("[this]\n", "[this]\naudit_format = azure\n")
