@@ -10,7 +10,7 @@
 #include <openssl/params.h>
 #include <stdio.h>
 
-static const char magic[8] = "klchain1";
+static const char magic[] = {'k', 'l', 'c', 'h', 'a', 'i', 'n', '1'};
 static const char number_key[] = ",\"record\":";
 static const char mac_key[] = ",\"mac\":\"";
 

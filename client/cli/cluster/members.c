@@ -62,7 +62,8 @@ static void add_text(struct watch *w, const char *text)
 {
     size_t n = strlen(w->line);
 
-    (void)snprintf(w->line + n, sizeof w->line - n, "%s%s", n == 0 ? "" : "; ", text);
+    (void)snprintf(w->line + n, sizeof w->line - n, "%s%.*s", n == 0 ? "" : "; ", LINE_LEN - 3,
+                   text);
 }
 
 static void add_name(char names[LINE_LEN], const char *name)
