@@ -1,12 +1,31 @@
-cmake_minimum_required(VERSION 3.25)
+# The packages, images and tarballs are built with Debian's tools alone. Those include Clang 22, but neither GCC 16 nor
+# CMake 4.4.
+option(KLUIS_DEBIAN_TOOLS "Build with Debian's Clang 22 and CMake" "$ENV{KLUIS_DEBIAN_TOOLS}")
+if(KLUIS_DEBIAN_TOOLS)
+  cmake_minimum_required(VERSION 3.25...4.4)
+  set(CMAKE_C_COMPILER clang-22 CACHE FILEPATH "C compiler")
+  set(CMAKE_CXX_COMPILER clang++-22 CACHE FILEPATH "C++ compiler")
+else()
+  cmake_minimum_required(VERSION 4.4)
+endif()
 # The version of the programs, the library, the packages and the image: 0.LEVEL.PATCH, where LEVEL is the feature level.
 # The test tidy_version names the copies to change with it, such as the Helm chart's.
 project(kluis VERSION 0.20.0 LANGUAGES C CXX)
 
-set(CMAKE_C_STANDARD 17)
+set(oldest_GNU 16)
+set(oldest_Clang 22)
+foreach(language C CXX)
+  if(CMAKE_${language}_COMPILER_VERSION VERSION_LESS "${oldest_${CMAKE_${language}_COMPILER_ID}}")
+    message(FATAL_ERROR "${CMAKE_${language}_COMPILER} has version ${CMAKE_${language}_COMPILER_VERSION}, but kluis needs "
+      "GCC ${oldest_GNU} or Clang ${oldest_Clang}. Name a newer compiler in CC and CXX, and configure with --fresh.")
+  endif()
+endforeach()
+
+set(CMAKE_C_STANDARD 23)
 set(CMAKE_C_STANDARD_REQUIRED ON)
 set(CMAKE_C_EXTENSIONS OFF)
-set(CMAKE_CXX_STANDARD 17)
+set(CMAKE_CXX_STANDARD 23)
+set(CMAKE_CXX_SCAN_FOR_MODULES OFF)
 set(CMAKE_POSITION_INDEPENDENT_CODE ON)
 set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
 

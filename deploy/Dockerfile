@@ -16,7 +16,7 @@
 ARG BASE=debian:bookworm-slim
 
 FROM ${BASE} AS build
-ENV LC_ALL=C DEBIAN_FRONTEND=noninteractive
+ENV LC_ALL=C DEBIAN_FRONTEND=noninteractive KLUIS_DEBIAN_TOOLS=1
 WORKDIR /src
 COPY deploy/install deploy/packages deploy/
 RUN deploy/install build

@@ -1,5 +1,6 @@
 # Builds the examples as an application would: against the shared library and kluis.h only, in plain
-# C17 without _GNU_SOURCE.
+# C17 without _GNU_SOURCE, because the public headers must not require C23.
+set(CMAKE_C_STANDARD 17)
 foreach(example prefork set_get backup_restore async_many tls_server remote_key event_loop)
   add_executable(example_${example} ${example}.c)
   set_target_properties(example_${example} PROPERTIES OUTPUT_NAME ${example})

@@ -4,7 +4,7 @@
 #
 # Included when configuring, and run as a script in every build: pkg-config results are cached, and
 # a package upgrade keeps old file times, so neither CMake nor Ninja would notice one.
-cmake_minimum_required(VERSION 3.25)
+cmake_minimum_required(VERSION 3.25...4.4)
 set(raft_tested 0.22.1)
 
 file(STRINGS ${RAFT_HEADER} raft_defines REGEX "^#define RAFT_VERSION_(MAJOR|MINOR|RELEASE) ")

@@ -8,10 +8,9 @@ set(KLUIS_WARNINGS
     $<$<C_COMPILER_ID:GNU>:-Wcast-qual> $<$<C_COMPILER_ID:Clang>:-Wno-string-conversion>
     $<$<COMPILE_LANGUAGE:C>:-Wmissing-prototypes> $<$<COMPILE_LANGUAGE:C>:-Wstrict-prototypes>)
 
-# Sanitizers hide value ranges from gcc's optimiser, which causes false warnings that differ between
-# versions. They stay errors with gcc 12 under AddressSanitizer, and in all builds without a sanitizer.
-if(KLUIS_SANITIZE AND CMAKE_C_COMPILER_ID STREQUAL "GNU"
-   AND (KLUIS_SANITIZE STREQUAL "thread" OR CMAKE_C_COMPILER_VERSION VERSION_GREATER_EQUAL 13))
+# Sanitizers hide value ranges from gcc's optimiser, which causes false warnings. These stay errors in all builds
+# without a sanitizer.
+if(KLUIS_SANITIZE AND CMAKE_C_COMPILER_ID STREQUAL "GNU")
   list(APPEND KLUIS_WARNINGS -Wno-format-truncation -Wno-format-overflow -Wno-stringop-overread
                              -Wno-stringop-overflow -Wno-maybe-uninitialized)
 endif()

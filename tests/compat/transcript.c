@@ -13,7 +13,8 @@
 #include <sys/wait.h>
 #include <time.h>
 
-enum { TEXT_MAX = 1 << 20, LINE_MAX_BYTES = 4096, NEAR_S = 100 * 86400 };
+enum { TEXT_MAX = 1 << 20, LINE_MAX_BYTES = 4096 };
+static constexpr int NEAR_S = 100 * 86400;
 
 struct text {
     char bytes[TEXT_MAX];

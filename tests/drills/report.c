@@ -6,7 +6,9 @@
 #include <string.h>
 #include <time.h>
 
-enum { WIDTH = 900, LANE = 46, LEFT = 90, TOP = 14, SCALE_S = 5 };
+enum { LANE = 46, TOP = 14, SCALE_S = 5 };
+static constexpr int WIDTH = 900;
+static constexpr int LEFT = 90;
 
 static void print_maintenance(const struct maintenance_result *m, FILE *out)
 {

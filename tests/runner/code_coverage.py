@@ -67,15 +67,15 @@ def measure() -> str:
     counts = sorted(COUNTS.glob("*.profraw"))
     if not counts:
         raise LookupError(f"{COUNTS} has no counts; run tests/run --only coverage")
-    llvm("llvm-profdata", "merge", "--failure-mode=any", "-o", "merged.profdata", *counts)
+    llvm("llvm-profdata-22", "merge", "--failure-mode=any", "-o", "merged.profdata", *counts)
     inputs = ["--instr-profile=merged.profdata", PROGRAMS[0], *(f"--object={name}" for name in PROGRAMS[1:]),
               *(str(TOP / folder) for folder in SOURCES)]
     shutil.rmtree(ANNOTATED, ignore_errors=True)
-    llvm("llvm-cov", "show", "--show-branches=count", "--show-instantiations=false", f"-o={ANNOTATED}", *inputs)
+    llvm("llvm-cov-22", "show", "--show-branches=count", "--show-instantiations=false", f"-o={ANNOTATED}", *inputs)
     for folder in SOURCES:  # llvm-cov repeats the absolute path of each source below its output folder.
         Path(f"{ANNOTATED}/coverage{TOP}", folder).rename(ANNOTATED / folder)
     shutil.rmtree(ANNOTATED / "coverage")
-    files = json.loads(llvm("llvm-cov", "export", "--summary-only", *inputs))["data"][0]["files"]
+    files = json.loads(llvm("llvm-cov-22", "export", "--summary-only", *inputs))["data"][0]["files"]
     return f"{table(files)}\nThe annotated sources are in build/coverage/annotated, where index.txt lists each file."
 
 

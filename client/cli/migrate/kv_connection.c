@@ -12,9 +12,9 @@
 enum {
     OWN_HEADERS = 3, /* The places in kl_migrate.headers that VAULT_HEADERS cannot use. */
     HOST_NAME_LEN_MAX = 253,
-    RENEW_MIN_MS = 250,
-    RENEW_MAX_MS = 3600000,
 };
+static constexpr unsigned RENEW_MIN_MS = 250;
+static constexpr unsigned RENEW_MAX_MS = 3600000;
 
 /* ---------------------------------------------------------------- the address */
 

@@ -15,7 +15,8 @@
 #include <sys/sysinfo.h>
 #include <unistd.h>
 
-enum { DISK_FREE_PERCENT = 10, AUDIT_DAYS = 30, CLUSTER_BACKUP_S = 26 * 3600, HOUR_MS = 3600000 };
+enum { DISK_FREE_PERCENT = 10, AUDIT_DAYS = 30, HOUR_MS = 3600000 };
+static constexpr int CLUSTER_BACKUP_S = 26 * 3600;
 
 /* ---- the configuration file ---- */
 

@@ -38,7 +38,6 @@ void shell_expect(struct shell *s, bool soon, int code, const char *text, const 
     va_list arguments;
 
     va_start(arguments, format);
-    /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): clang 14 misses the va_start above. */
     (void)vsnprintf(line, sizeof line, format, arguments);
     va_end(arguments);
     for (;;) {
