@@ -7,6 +7,7 @@
 #include "common/alloc.h"
 
 #include <ctype.h>
+#include <stdckdint.h>
 #include <stdio.h>
 #include <string.h>
 #include <strings.h>
@@ -127,7 +128,7 @@ static json_t *copy_index(struct kl_deploy_scope *s, json_t *args)
         return kl_deploy_wrong(s, "copyIndex(%s) is used outside a matching copy loop",
                                name == NULL ? "" : kl_deploy_told(s, name));
     }
-    return __builtin_add_overflow(loop->index, json_integer_value(offset), &index)
+    return ckd_add(&index, loop->index, json_integer_value(offset))
                ? kl_deploy_wrong(s, "the result does not fit in a 64-bit integer")
                : json_integer(index);
 }
@@ -335,14 +336,14 @@ static json_t *compute(struct kl_deploy_scope *s, const json_t *args, char how)
         return kl_deploy_wrong(s, "the expression has a division by zero");
     }
     if (how == '+') {
-        over = __builtin_add_overflow(a, b, &out);
+        over = ckd_add(&out, a, b);
     } else if (how == '-') {
-        over = __builtin_sub_overflow(a, b, &out);
+        over = ckd_sub(&out, a, b);
     } else if (how == '*') {
-        over = __builtin_mul_overflow(a, b, &out);
+        over = ckd_mul(&out, a, b);
     } else if (b == -1) {
         /* Dividing the smallest integer by -1 overflows, so handle -1 separately. */
-        over = how == '/' && __builtin_sub_overflow((json_int_t)0, a, &out);
+        over = how == '/' && ckd_sub(&out, (json_int_t)0, a);
     } else {
         out = how == '/' ? a / b : a % b;
     }

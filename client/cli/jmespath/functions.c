@@ -8,6 +8,7 @@
 #include "common/alloc.h"
 
 #include <math.h>
+#include <stdckdint.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -217,8 +218,7 @@ static json_t *f_sum(struct call *c)
     for (size_t i = 0; i < json_array_size(c->a); i++) {
         const json_t *item = json_array_get(c->a, i);
 
-        exact = exact && json_is_integer(item) &&
-                !__builtin_add_overflow(whole, json_integer_value(item), &whole);
+        exact = exact && json_is_integer(item) && !ckd_add(&whole, whole, json_integer_value(item));
         sum += json_number_value(item);
     }
     return exact ? json_integer(whole) : kl_jmes_number(sum);
