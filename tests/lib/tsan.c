@@ -19,6 +19,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 enum { FRAMES_MAX = 64, TEXT_MAX = 1024, ANCESTORS_MAX = 64 };
@@ -207,7 +208,8 @@ static bool is_false_race(void *report)
     return (later == LEVELDB || later == NNG) && (earlier == later || earlier == UNKNOWN);
 }
 
-/* Returns the parent of a process, or 0. */
+/* Returns the parent of a process, or 0. It uses bare system calls, because the runtime can find a
+ * race in its own close(), and would then wait forever for the current report. */
 static long parent_of(long pid)
 {
     static const char label[] = "\nPPid:";
@@ -216,12 +218,12 @@ static long parent_of(long pid)
     int fd;
 
     (void)snprintf(path, sizeof path, "/proc/%ld/status", pid);
-    fd = open(path, O_RDONLY | O_CLOEXEC);
+    fd = (int)syscall(SYS_openat, AT_FDCWD, path, O_RDONLY | O_CLOEXEC);
     if (fd < 0) {
         return 0;
     }
-    line = read(fd, status, sizeof status - 1) > 0 ? strstr(status, label) : NULL;
-    (void)close(fd);
+    line = syscall(SYS_read, fd, status, sizeof status - 1) > 0 ? strstr(status, label) : NULL;
+    (void)syscall(SYS_close, fd);
     return line == NULL ? 0 : strtol(line + sizeof label - 1, NULL, 10);
 }
 
