@@ -15,6 +15,10 @@ if(KLUIS_SANITIZE AND CMAKE_C_COMPILER_ID STREQUAL "GNU")
                              -Wno-stringop-overflow -Wno-maybe-uninitialized)
 endif()
 
+# protobuf-c initialises the union of a oneof with {0}, and later frees the pointers that it finds there. Without this
+# option, gcc clears only the union's first member. It applies to every target, because the generated code needs it too.
+add_compile_options($<$<C_COMPILER_ID:GNU>:-fzero-init-padding-bits=all>)
+
 # Some compilers define it themselves, and would warn of a second definition.
 include(CheckCSourceCompiles)
 set(CMAKE_REQUIRED_FLAGS -O2)
