@@ -14,6 +14,8 @@ make_roots() { # RELEASE: fresh-RELEASE, which stays so, and builder-RELEASE, wh
         mirror=$("$here/../lib/debian-mirror")
         rm -rf "$new"
         debootstrap --variant=minbase --include=systemd "${codenames[$1]}" "$new" "$mirror" || return
+        # An installed Debian also has the security archive.
+        sed -Ei 'p; s,/? (\w+) main$,-security \1-security main,' "$new/etc/apt/sources.list"
         echo force-unsafe-io >"$new/etc/dpkg/dpkg.cfg.d/unsafe-io"
         echo 'APT::Install-Recommends "false"; Acquire::Retries "3";' >"$new/etc/apt/apt.conf.d/kluis-test"
         chroot "$new" apt-get clean && mv "$new" "$cache/fresh-$1" || return
