@@ -6,11 +6,13 @@ import { createServer } from 'node:https';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import Provider from 'oidc-provider';
+import { createMemoryAdapter } from 'oidc-provider/lib/adapters/memory_adapter.js';
 
 const [issuer, redirect, secret] = process.argv.slice(2);
 const account = (name) => JSON.parse(readFileSync('accounts.json'))[name];
 const FORM = `<!doctype html><title>Company login</title><form method="post"><label>Company account<input name="name"></label>
   <button name="answer" value="yes">Log in at the company</button><button name="answer" value="no">Refuse</button></form>`;
+const adapter = createMemoryAdapter(); // Logins in progress must survive the new provider of a rotation.
 let keys = [];
 let provider;
 let serve;
@@ -20,6 +22,7 @@ function rotate() {
   const kid = `key-${Date.now()}`;
   keys = [{ ...generateKeyPairSync('rsa', { modulusLength: 2048 }).privateKey.export({ format: 'jwk' }), kid }, ...keys.slice(0, 1)];
   provider = new Provider(issuer, {
+    adapter,
     clients: [{ client_id: 'vault', client_secret: secret, redirect_uris: [redirect] }],
     jwks: { keys },
     cookies: { keys: ['only for this test'] },
