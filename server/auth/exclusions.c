@@ -17,7 +17,7 @@ enum {
 /* An entry or an action in lower case, without blanks. */
 struct parts {
     char provider[TEXT_SIZE]; /* "" if the first segment is no provider's name. */
-    char path[TEXT_SIZE];     /* The rest, without a final "/action". */
+    char path[TEXT_SIZE];     /* The rest in the singular, without a final "/action". */
     bool has_verb;            /* It ends as every action of Azure does, or with a wildcard. */
 };
 
@@ -26,6 +26,24 @@ static bool ends_with(const char *text, const char *end)
     const size_t n = strlen(text), end_n = strlen(end);
 
     return n >= end_n && strcasecmp(text + n - end_n, end) == 0; /* not secret */
+}
+
+/* Puts each word of a path in the singular, so that "accessPolicy" equals "accessPolicies". */
+static void drop_plurals(char *path)
+{
+    char *to = path;
+
+    for (const char *at = path; *at != '\0'; at++) {
+        const size_t left = strcspn(at, "/*");
+
+        if (left == 3 && at[0] == 'i' && at[1] == 'e' && at[2] == 's') {
+            *to++ = 'y';
+            at += 2;
+        } else if (left != 1 || *at != 's') {
+            *to++ = *at;
+        }
+    }
+    *to = '\0';
 }
 
 static void split(const char *text, struct parts *out)
@@ -54,6 +72,7 @@ static void split(const char *text, struct parts *out)
         out->provider[0] = '\0';
     }
     kl_name_fold(rest, out->path, sizeof out->path);
+    drop_plurals(out->path);
 }
 
 static bool is_near(const char *a, const char *b, unsigned edits)
@@ -81,6 +100,29 @@ static bool means_path(const struct parts *entry, const char *path)
     return false;
 }
 
+/* Returns true if the entry has the name that Azure's other actions suggest for this path. */
+static bool means_by_analogy(const struct parts *entry, const char *path)
+{
+    static const struct {
+        const char *guess, *path;
+    } guesses[] = {
+        {"vault/secret/read", "vault/secret/getsecret"},
+        {"vault/secret/write", "vault/secret/setsecret"},
+        {"vault/key/write", "vault/key/create"},
+        {"vault/key/write", "vault/key/import"},
+        {"vault/certificate/write", "vault/certificate/create"},
+        {"vault/certificate/write", "vault/certificate/import"},
+        {"vault/deletedvault/purge", "location/deletedvault/purge"},
+    };
+
+    for (size_t i = 0; i < sizeof guesses / sizeof guesses[0]; i++) {
+        if (kl_action_matches(guesses[i].path, path) && means_path(entry, guesses[i].guess)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Returns true if the entry is a short or mistyped form of the action, or names its permission. */
 static bool means(const struct parts *entry, const struct kl_action *action)
 {
@@ -89,16 +131,18 @@ static bool means(const struct parts *entry, const struct kl_action *action)
 
     split(action->text, &of);
     (void)snprintf(permission, sizeof permission, "vaults/%s", action->permission_name);
+    drop_plurals(permission);
     /* One letter tells some data actions apart, such as getSecret and setSecret. */
     return (means_path(entry, of.path) || (!action->data && is_near(entry->path, of.path, 1)) ||
-            (action->permission_name[0] != '\0' && means_path(entry, permission))) &&
+            (action->permission_name[0] != '\0' && means_path(entry, permission)) ||
+            means_by_analogy(entry, of.path)) &&
            means_provider(entry, &of);
 }
 
 /* Returns true for a data action of Azure that kluis does not implement. */
 static bool is_unimplemented(const struct parts *entry)
 {
-    static const char *const paths[] = {"vaults/keys/release*", "vaults/storageaccounts/*",
+    static const char *const paths[] = {"vault/key/release*", "vault/storageaccount/*",
                                         "managedhsm*"};
 
     for (size_t i = 0; i < sizeof paths / sizeof paths[0]; i++) {
