@@ -28,8 +28,7 @@ static const enum kl_cli_opt principal_options[] = {KL_OPT_OBJECT_ID, KL_OPT_SPN
                                                     KL_OPT_PRINCIPAL_GROUP};
 enum { PRINCIPAL_OPTIONS_N = sizeof principal_options / sizeof principal_options[0] };
 
-/* Checks a principal that was found by its name against the kind that the option implies. Released
- * scripts may name a user with --spn, so that is only a warning. */
+/* Checks a principal that was found by its name against the kind that the option implies. */
 static int check_kind(struct kl_cli *cli, const char *who, const Kluis__V1__Principal *p)
 {
     const bool user = strcmp(p->kind, "user") == 0;
@@ -37,13 +36,10 @@ static int check_kind(struct kl_cli *cli, const char *who, const Kluis__V1__Prin
     if (strcasecmp(who, p->name) != 0 || user == cli->args.given[KL_OPT_UPN]) {
         return KL_CLI_OK;
     }
-    return user
-               ? kl_cli_complain(cli, KL_CLI_OK,
-                                 "warning: %s names a user; for a service with that name, give its "
-                                 "client id",
-                                 who)
-               : kl_cli_complain(cli, KL_CLI_NOT_FOUND,
-                                 "NOT_FOUND: %s is a service, not a user; name it with --spn", who);
+    return kl_cli_complain(cli, KL_CLI_NOT_FOUND, "NOT_FOUND: %s is a %s", who,
+                           user ? "user, not a service; name it with --upn, or give the client id "
+                                  "of a service with that name"
+                                : "service, not a user; name it with --spn");
 }
 
 /* Sets *out to the principal id given by --object-id, or looked up from --spn, --upn or --group. The

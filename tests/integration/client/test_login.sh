@@ -231,6 +231,7 @@ service shop
 fails 7 '2 services have the name shop' kluis principal delete --id shop
 user=$(kluis principal create -n shop --kind user --query id)
 is "$user" kluis principal show --id shop --query id
+fails 3 'shop is a user, not a service' kluis vault set-policy -n bare --spn shop --secret-permissions get
 kluis principal delete --id "$(field id shop)"
 fails 3 'member' kluis group member remove --group staff --member shop # The user is no member, and the service stays one.
 is "$shop" kluis group member list --group staff --query '[].id'
