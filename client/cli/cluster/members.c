@@ -557,8 +557,7 @@ static int mention_audit_log(const struct watch *w, int code, const char *advice
     if (code == KL_CLI_OK) {
         (void)kl_cli_complain(
             w->cli, KL_CLI_OK,
-            "no other node has the audit records of the calls that node %llu served, including "
-            "deletions and changes of access; %s",
+            "no other node has most of the audit records of the calls that node %llu served; %s",
             (unsigned long long)w->node_id, advice);
     }
     return code;
