@@ -749,6 +749,17 @@ bool kl_role_is_scoped(const struct kl_role *role)
 
 /* ---- the decision ---- */
 
+/* Azure has management actions for the secrets and keys that a template writes. No role needs them
+ * in kluis, but a role that excludes them does not count for such a write. */
+static uint64_t excluded_deployments(const struct kl_role *role)
+{
+    const char *const *entries = role->not_actions;
+    const size_t n = role->not_actions_n;
+
+    return (any_covers(entries, n, VAULT "secrets/write") ? BIT(KL_PERMISSION_SECRET_SET) : 0) |
+           (any_covers(entries, n, VAULT "keys/write") ? BIT(KL_PERMISSION_KEY_CREATE) : 0);
+}
+
 void kl_role_grant(const struct kl_role *role, struct kl_grant *grant)
 {
     /* An assignment outside the role's assignable scopes grants nothing. The handlers refuse to
@@ -757,6 +768,7 @@ void kl_role_grant(const struct kl_role *role, struct kl_grant *grant)
 
     grant->permission_mask = valid ? kl_role_permissions(role) : 0;
     grant->methods = valid ? role_methods(role) : 0;
+    grant->not_deployed = excluded_deployments(role);
     grant->assigns = role->assigns;
 }
 
@@ -796,7 +808,8 @@ enum kl_status kl_decide(const struct kl_grant *grants, size_t n, enum kl_permis
         const bool has = row == METHODS ? (g->permission_mask & BIT(permission)) != 0
                                         : (g->methods >> row & 1) != 0;
 
-        if (has && kl_realm_within(&resource->at, &g->at) &&
+        if (has && (g->not_deployed & resource->deployed) == 0 &&
+            kl_realm_within(&resource->at, &g->at) &&
             (permission != KL_PERMISSION_ROLE_ASSIGN || meets_condition(g, resource->role_id))) {
             return KL_OK;
         }
@@ -807,7 +820,8 @@ enum kl_status kl_decide(const struct kl_grant *grants, size_t n, enum kl_permis
 bool kl_could_grant(const struct kl_grant *grants, size_t n, enum kl_permission permission,
                     const struct kl_resource *object)
 {
-    struct kl_resource call = {.at = object->at, .role_based = object->role_based};
+    struct kl_resource call = {
+        .at = object->at, .role_based = object->role_based, .deployed = object->deployed};
 
     if (!object->role_based) {
         call.at.depth = KL_AT_VAULT;

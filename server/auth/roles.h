@@ -145,6 +145,7 @@ uint64_t kl_policy_word_permissions(const char *kind, const char *word);
 struct kl_grant { /* The permissions that one role assignment gives at its scope. */
     struct kl_realm at;
     uint64_t permission_mask;
+    uint64_t not_deployed;      /* The writes for which a deployment cannot use this grant. */
     uint32_t methods;           /* Bit i is set if the grant allows row i of kl_method_actions(). */
     const char *const *assigns; /* The static list from kl_role.assigns. */
 };
@@ -165,6 +166,7 @@ struct kl_resource {
     /* The id of the role that the call assigns or removes. It is "" if the assignment does not
      * exist, so nothing would change, and NULL for a custom or unknown role. */
     const char *role_id;
+    uint64_t deployed; /* For a write by a deployment, the bit of its permission. */
 };
 /* Returns true for a permission on the contents of a vault, which data actions and access policies
  * grant. */

@@ -365,13 +365,14 @@ static bool could_grant(const struct kl_call *call, const struct kl_view *view,
  * it gains nothing that it could not get with one more call.
  */
 static enum kl_status may_deploy(struct kl_work *w, const struct kl_view *view,
-                                 const struct kl_resource *object)
+                                 struct kl_resource *object)
 {
     const enum kl_permission permission_mask[] = {w->call.route->permission,
                                                   KL_PERMISSION_KEY_SET_POLICY};
     const size_t n = kl_message_child(w->call.request, "policy") == NULL ? 1 : 2;
     const char *basis = "permission";
 
+    object->deployed = BIT(w->call.route->permission);
     for (size_t i = 0; i < n; i++) {
         if (kl_call_holds(&w->call, permission_mask[i], object)) {
             continue;

@@ -137,11 +137,15 @@ TEST(deployed, who_may_write)
         {"Reader", "/", NULL, NULL},
         {"no policies", "/", NULL, "could_assign_role"},
         {"only removes", "/", NULL, NULL},
+        {"no secrets", "/", NULL, NULL},
+        {"no keys", "/", "could_set_policy", "permission"},
     };
     struct fix *f = cluster_new(KL_LEVEL_12);
 
     define(f, "no policies", "*", "Microsoft.KeyVault/vaults/accessPolicies/write", NULL);
     define(f, "only removes", "Microsoft.Authorization/*", "*/roleAssignments/write", NULL);
+    define(f, "no secrets", "*", "Microsoft.KeyVault/vaults/secrets/write", NULL);
+    define(f, "no keys", "*", "Microsoft.KeyVault/vaults/keys/write", "*");
     for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++) {
         char name[16];
         struct person p;
@@ -151,6 +155,24 @@ TEST(deployed, who_may_write)
         check_secret(f, &p, "policies", rows[i].in_policies);
         check_secret(f, &p, "roles", rows[i].in_roles);
     }
+    fix_free(f);
+}
+
+TEST(deployed, an_exclusion_limits_only_deployments_with_its_role)
+{
+    struct fix *f = cluster_new(KL_LEVEL_12);
+    Kluis__V1__KeyCreateRequest req = key_in("roles");
+    struct person p;
+    char id[40];
+
+    define(f, "no keys", "*", "*/keys/write", "*");
+    p = holder(f, "p", "no keys", "/");
+    CHECK_STATUS(people_status(f, &p, V1 "Keys/Create", &req.base), KL_FORBIDDEN);
+    req.deploy = false;
+    CHECK_OK(people_status(f, &p, V1 "Keys/Create", &req.base));
+    req.deploy = true;
+    people_assign(f, &p, "Owner", "/", id);
+    CHECK_OK(people_status(f, &p, V1 "Keys/Create", &req.base));
     fix_free(f);
 }
 
