@@ -414,9 +414,10 @@ static enum kl_status group_start(struct kl_host_uv *h)
         }
     }
     if (st == KL_OK) {
+        st = kl_logdir_reserve_votes(h->dir) ? KL_OK : KL_IO;
         kl_logdir_mark_open(&h->mark, h->dir, &h->io);
         /* The next start expects the store and the mark, even if no entry is ever written. */
-        st = dir_sync(h->dir);
+        st = st == KL_OK ? dir_sync(h->dir) : st;
         if (st != KL_OK) {
             (void)snprintf(h->err, sizeof h->err, "could not sync directory %s: %s", h->dir,
                            strerror(errno));

@@ -4,6 +4,7 @@
 #include "common/alloc.h"
 #include "common/bytes.h"
 #include "common/limits.h"
+#include "common/os/os.h"
 #include "server/raft/log/checksum.h"
 #include "server/raft/log/segment.h"
 #include "server/raft/snapshot/snapshot.h"
@@ -732,6 +733,27 @@ enum kl_status kl_logdir_check(const char *dir, char *err, size_t err_len)
     struct look l = {.err = err, .err_len = err_len};
 
     return inspect_and_repair(&l, dir);
+}
+
+bool kl_logdir_reserve_votes(const char *dir)
+{
+    char path[PATH_LEN];
+    bool created = false;
+
+    for (unsigned i = 1; i <= 2; i++) {
+        int fd;
+
+        (void)snprintf(path, sizeof path, "%s/log/metadata%u", dir, i);
+        fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+        if (fd >= 0) {
+            (void)fallocate(fd, FALLOC_FL_KEEP_SIZE, 0, META_LEN);
+            (void)close(fd);
+            created = true;
+        }
+    }
+    /* libraft syncs the directory only for a file that it has created itself. */
+    (void)snprintf(path, sizeof path, "%s/log", dir);
+    return !created || kl_os_sync_dir(path);
 }
 
 enum kl_status kl_logdir_rescue(const char *dir, char *err, size_t err_len)

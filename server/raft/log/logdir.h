@@ -54,6 +54,13 @@ KL_MUST_USE enum kl_status kl_logdir_check(const char *dir, char *err, size_t er
  */
 KL_MUST_USE enum kl_status kl_logdir_rescue(const char *dir, char *err, size_t err_len);
 
+/*
+ * Allocates a block to each metadata file that is still missing, so that the node can store a term
+ * and a vote on a full disk. The files stay empty, which libraft takes for missing. Call it after
+ * raft_init(), which deletes such files. Blocks. Returns false with errno set.
+ */
+KL_MUST_USE bool kl_logdir_reserve_votes(const char *dir);
+
 struct kl_logdir_mark {
     int fd; /* -1 if DIR/stored cannot be written; it is then not updated until a restart */
     uint64_t term, vote, stored, settled, settled_term;

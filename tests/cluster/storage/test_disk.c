@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mount.h>
+#include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
 
@@ -245,6 +246,53 @@ TEST(disk, nearly_full_at_first_start)
     resize(mount_point, "size=256m");
     CHECK(cluster_log_wait(c, 0, "the new group was created group=1", WAIT_MS));
     CHECK_EQ(told(c, said), 1);
+    cluster_free(c);
+    small_disk_gone(mount_point);
+}
+
+/* Waits until a file of the node's data directory has at least this size. The node must run. */
+static void await_file(struct cluster *c, const char *data, const char *name, off_t size)
+{
+    const uint64_t end_us = harness_now_us() + WAIT_MS * 1000ull;
+    char path[128];
+    struct stat st;
+
+    (void)snprintf(path, sizeof path, "%s/%s", data, name);
+    while (stat(path, &st) != 0 || st.st_size < size) {
+        CHECK(cluster_running(c, 0) && harness_now_us() < end_us);
+        harness_sleep_ms(20);
+    }
+}
+
+/* A node whose disk fills before it has heard of any term still stores one, and keeps running. */
+TEST(disk, full_before_the_first_term)
+{
+    char mount_point[] = "/tmp/kluis-full-XXXXXX";
+    char ballast[64];
+    char data[64];
+    const char *dirs[3] = {data};
+    struct kluis_client *client;
+    struct cluster *c;
+
+    if (!small_disk(mount_point)) {
+        skip();
+    }
+    (void)snprintf(data, sizeof data, "%s/data", mount_point);
+    (void)snprintf(ballast, sizeof ballast, "%s/ballast", mount_point);
+    c = cluster_new(&(struct cluster_options){.nodes = 3, .data_dirs = dirs});
+    client = cluster_client(c);
+    cluster_make_vault(client, "disk");
+    cluster_kill(c, 0);
+    cluster_wipe(c, 0);
+    cluster_start(c, 0);
+    await_file(c, data, "g0/stored", 0);
+    await_file(c, data, "g1/stored", 0);
+    fill_up(ballast);
+    CHECK_EQ(cluster_replace(c, client, 0, WAIT_MS), KLUIS_OK);
+    await_file(c, data, "g0/log/metadata1", 1);
+    CHECK_EQ(unlink(ballast), 0);
+    CHECK(cluster_all_voters(c, client, 1, WAIT_MS));
+    kluis_close(client);
     cluster_free(c);
     small_disk_gone(mount_point);
 }
