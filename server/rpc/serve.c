@@ -221,7 +221,8 @@ static void finish(struct kl_call_runner *r, struct kl_work *w, enum kl_status s
             kl_call_field(&w->call, status, "vault",
                           "this vault is among the largest, counting its events of 7 days, and the "
                           "remaining space is kept for smaller vaults; purge data from it, or ask "
-                          "an operator for more space; repeat a refused recovery in an hour"));
+                          "an operator for more space; repeat a refused recovery or change of "
+                          "access in an hour"));
     }
     status = kl_record_call(r, w, status, wall_ms);
     /* A large vault has a warning of its own, which does not hold up a rolling restart. */

@@ -247,10 +247,14 @@ struct kl_read_index {
 
 enum { KL_RESERVE_USERS_MAX = 64, KL_QUEUE_SHARES = 1021 };
 
-/* The part of a full disk's reserve that one caller's commands have used. */
+/* The part of a shared budget that one caller's commands have used. */
 struct kl_reserve_use {
     uint64_t caller;
     size_t bytes;
+};
+struct kl_reserve_budget {
+    size_t used; /* by all callers, in bytes */
+    struct kl_reserve_use users[KL_RESERVE_USERS_MAX];
 };
 
 /* The timing and state of full-disk handling (space.c). */
@@ -267,8 +271,10 @@ struct kl_space {
     uint64_t full_since_us;      /* since when this leader's disk has been full; 0 = not full */
     uint64_t backlog_us;         /* when the current backlog began */
     uint64_t backlog_last;       /* index of the backlog's last entry */
-    size_t reserve_used;         /* bytes that all callers have used since the disk filled */
-    struct kl_reserve_use reserve_users[KL_RESERVE_USERS_MAX];
+
+    struct kl_reserve_budget reserve; /* its use since the disk filled */
+    struct kl_reserve_budget access;  /* for changes of access to vaults that must not grow */
+    uint64_t access_hour;             /* the hour of the cluster's time that `access` counts */
 };
 
 struct kl_group {

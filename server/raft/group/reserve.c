@@ -272,6 +272,29 @@ bool kl_reserve_may_restrict(const Kluis__Log__Command *c)
            c->op_case == KLUIS__LOG__COMMAND__OP_ITEM_PUT;
 }
 
+/* ---- shares ---- */
+
+/* Charges the bytes if they fit into the caller's share. A new caller replaces the one that has
+ * used the least. */
+static bool charge(struct kl_reserve_budget *s, uint64_t caller, size_t bytes, bool urgent)
+{
+    struct kl_reserve_use *use = &s->users[0];
+    size_t own;
+
+    for (size_t i = 1; i < KL_RESERVE_USERS_MAX && use->caller != caller; i++) {
+        if (s->users[i].caller == caller || s->users[i].bytes < use->bytes) {
+            use = &s->users[i];
+        }
+    }
+    own = bytes + (use->caller == caller ? use->bytes : 0);
+    if (own > (SHARED_BYTES - s->used) / (urgent ? 2 : 4)) {
+        return false;
+    }
+    *use = (struct kl_reserve_use){.caller = caller, .bytes = own};
+    s->used += bytes;
+    return true;
+}
+
 /* ---- the growth of a vault ---- */
 
 static bool enlarges_version(struct trial *t)
@@ -330,19 +353,47 @@ static uint64_t undone_ms(struct trial *t)
     }
 }
 
+/* Returns the length of an hour, which is shorter in a test cluster. */
+static uint64_t hour_ms(struct trial *t)
+{
+    Kluis__Store__GroupRecord *group = NULL;
+    const uint64_t day_ms =
+        kl_core_group(&t->read.view, &t->arena, &group) == KL_OK ? group->day_ms : KL_DAY_MS;
+
+    return (day_ms + 23) / 24;
+}
+
 /* Slows a loop that undoes its own deletions, and so adds only events, to one round per hour. The
  * refusal must end long before the purge, which can be due before the events expire. */
 static bool undoes_too_soon(struct trial *t)
 {
-    Kluis__Store__GroupRecord *group = NULL;
-
-    return kl_core_group(&t->read.view, &t->arena, &group) == KL_OK &&
-           t->time_ms < undone_ms(t) + group->day_ms / 24;
+    return t->time_ms < undone_ms(t) + hour_ms(t);
 }
 
-static bool enlarges_vault(struct kl_group *g, struct kl_bytes command, struct trial *t)
+/* Charges a change of a vault's access to its caller, and returns true if the caller's share for
+ * this hour is spent. Each such change stores an event, and other callers must still revoke. */
+static bool exceeds_access_share(struct kl_group *g, const struct kl_proposal *p, struct trial *t,
+                                 bool removes)
 {
+    uint64_t hour;
+
+    if (!is_mostly_events(g, kl_command_vault(t->command)) ||
+        !takes_effect(g, kl_buf_bytes(&p->command), t)) {
+        return false;
+    }
+    hour = t->time_ms / hour_ms(t);
+    if (hour != g->space.access_hour) {
+        g->space.access_hour = hour;
+        g->space.access = (struct kl_reserve_budget){};
+    }
+    return !charge(&g->space.access, p->caller, t->bytes, removes);
+}
+
+static bool enlarges_vault(struct kl_group *g, const struct kl_proposal *p, struct trial *t)
+{
+    const struct kl_bytes command = kl_buf_bytes(&p->command);
     const Kluis__Log__Command *c = t->command;
+    const Kluis__Store__ItemRecord *item;
 
     switch (c->op_case) {
     case KLUIS__LOG__COMMAND__OP_OBJECT_SET:
@@ -366,6 +417,13 @@ static bool enlarges_vault(struct kl_group *g, struct kl_bytes command, struct t
                (c->item_put->item->kind == KL_ITEM_REQUEST ||
                 c->item_put->item->kind == KL_ITEM_ISSUER) &&
                takes_effect(g, command, t);
+    case KLUIS__LOG__COMMAND__OP_VAULT_UPDATE:
+    case KLUIS__LOG__COMMAND__OP_VAULT_RECOVER:
+        return exceeds_access_share(g, p, t, false);
+    case KLUIS__LOG__COMMAND__OP_ITEMS_CHANGE:
+        item = c->items_change->n_changes == 0 ? NULL : c->items_change->changes[0]->item;
+        return item != NULL && item->kind == KL_ITEM_POLICY &&
+               exceeds_access_share(g, p, t, item->item_id.len == 0);
     default:
         return false;
     }
@@ -375,34 +433,13 @@ bool kl_proposal_enlarges_vault(struct kl_group *g, const struct kl_proposal *p)
 {
     const struct kl_bytes command = kl_buf_bytes(&p->command);
     struct trial t;
-    const bool enlarges = trial_init(g, command, &t) == KL_OK && enlarges_vault(g, command, &t);
+    const bool enlarges = trial_init(g, command, &t) == KL_OK && enlarges_vault(g, p, &t);
 
     kl_arena_done(&t.arena);
     return enlarges;
 }
 
-/* ---- shares ---- */
-
-/* Charges the bytes if they fit into the caller's share. A new caller replaces the one that has
- * used the least. */
-static bool charge(struct kl_space *s, uint64_t caller, size_t bytes, bool urgent)
-{
-    struct kl_reserve_use *use = &s->reserve_users[0];
-    size_t own;
-
-    for (size_t i = 1; i < KL_RESERVE_USERS_MAX && use->caller != caller; i++) {
-        if (s->reserve_users[i].caller == caller || s->reserve_users[i].bytes < use->bytes) {
-            use = &s->reserve_users[i];
-        }
-    }
-    own = bytes + (use->caller == caller ? use->bytes : 0);
-    if (own > (SHARED_BYTES - s->reserve_used) / (urgent ? 2 : 4)) {
-        return false;
-    }
-    *use = (struct kl_reserve_use){.caller = caller, .bytes = own};
-    s->reserve_used += bytes;
-    return true;
-}
+/* ---- a full disk ---- */
 
 bool kl_reserve_admits(struct kl_group *g, struct kl_proposal *p)
 {
@@ -421,6 +458,6 @@ bool kl_reserve_admits(struct kl_group *g, struct kl_proposal *p)
     if (verdict == UNLIMITED || verdict == REFUSED) {
         return verdict == UNLIMITED;
     }
-    p->over_share = !charge(&g->space, p->caller, t.bytes, verdict == URGENT);
+    p->over_share = !charge(&g->space.reserve, p->caller, t.bytes, verdict == URGENT);
     return !p->over_share;
 }

@@ -14,9 +14,10 @@ bool kl_reserve_is_recovery(const Kluis__Log__Command *c);
  * caller. The leader must be ready and have no backlog, and kl_group_refuses() must be false. */
 bool kl_reserve_admits(struct kl_group *g, struct kl_proposal *p);
 
-/* Returns true if the proposal would add content to a vault, or would undo a deletion or disabling
- * of the last hour in a vault that consists mostly of events. A command that takes access away never
- * counts, and neither does a retry that gets a stored result. The leader must be ready. */
+/* Returns true if the proposal would add content to a vault. In a vault that consists mostly of
+ * events, it also returns true for undoing a deletion or disabling of the last hour, and for changes
+ * of access beyond the caller's hourly share, to which it charges them. A retry that gets a stored
+ * result never counts. The leader must be ready. */
 bool kl_proposal_enlarges_vault(struct kl_group *g, const struct kl_proposal *p);
 
 #endif

@@ -288,9 +288,8 @@ void kl_group_space_step(struct kl_group *g)
     majority_full = g->lead_term != 0 && majority_lacks(g, g->no_space_store, store_is_full);
     g->changed = g->changed || majority_full != g->space.majority_full;
     g->space.majority_full = majority_full;
-    if (g->space.reserve_used != 0 && !kl_group_lacks_space(g)) {
-        g->space.reserve_used = 0;
-        memset(g->space.reserve_users, 0, sizeof g->space.reserve_users);
+    if (g->space.reserve.used != 0 && !kl_group_lacks_space(g)) {
+        g->space.reserve = (struct kl_reserve_budget){};
     }
     hand_over_check(g, now);
 }

@@ -1,5 +1,6 @@
 /* Tests how callers share a group's queue of proposals, and which ones enlarge a vault. */
 #include "server/core/level.h"
+#include "server/core/records/item_kind.h"
 #include "server/raft/group/reserve.h"
 #include "server/raft/group/vault_sizes.h"
 #include "tests/unit/core/world.h"
@@ -80,10 +81,10 @@ static void commit(struct lab *lab, const Kluis__Log__Command *command)
     lab_call_free(c);
 }
 
-static bool enlarges(struct lab *lab, const Kluis__Log__Command *command)
+static bool enlarges_for(struct lab *lab, uint64_t caller, const Kluis__Log__Command *command)
 {
     struct kl_group *g = lab->nodes[lab_leader(lab)].group;
-    struct kl_proposal p = {.command = KL_BUF(KL_COMMAND_MAX)};
+    struct kl_proposal p = {.command = KL_BUF(KL_COMMAND_MAX), .caller = caller};
     struct kl_read read;
     bool result;
 
@@ -96,6 +97,11 @@ static bool enlarges(struct lab *lab, const Kluis__Log__Command *command)
     result = kl_proposal_enlarges_vault(g, &p);
     kl_buf_wipe(&p.command);
     return result;
+}
+
+static bool enlarges(struct lab *lab, const Kluis__Log__Command *command)
+{
+    return enlarges_for(lab, 1, command);
 }
 
 static Kluis__Log__Command *enable(bool enabled)
@@ -164,5 +170,51 @@ TEST(write, a_vault_of_events_can_recover_before_the_purge)
     commit(lab, object_recover("team", "deleted"));
     commit(lab, object_delete("team", "deleted"));
     CHECK(enlarges(lab, object_recover("team", "deleted")));
+    lab_free(lab);
+}
+
+/* A loop of changes to a vault's access uses up only its own caller's share, and for one hour. */
+TEST(write, changes_of_access_to_a_vault_of_events_have_shares)
+{
+    enum { LOOP = 1, OTHER = 2, ROUNDS_MAX = 50000 };
+    static uint8_t id[KL_ID_LEN] = {1};
+    static char name[] = "app";
+    Kluis__Store__ItemRecord item = KLUIS__STORE__ITEM_RECORD__INIT;
+    Kluis__Log__ItemsChange__Change change = KLUIS__LOG__ITEMS_CHANGE__CHANGE__INIT;
+    Kluis__Log__ItemsChange__Change *changes[] = {&change};
+    Kluis__Log__ItemsChange op = KLUIS__LOG__ITEMS_CHANGE__INIT;
+    Kluis__Log__Command policy = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__Command *create = vault_create("team", 1);
+    struct lab *lab = lab_new();
+    unsigned rounds = 0;
+
+    item.kind = KL_ITEM_POLICY;
+    item.name = name;
+    item.item_id = (ProtobufCBinaryData){sizeof id, id};
+    change.item = &item;
+    change.any = true;
+    op.vault = create->vault_create->vault->name;
+    op.vault_id = create->vault_create->vault->vault_id;
+    op.changes = changes;
+    op.n_changes = 1;
+    policy.op_case = KLUIS__LOG__COMMAND__OP_ITEMS_CHANGE;
+    policy.items_change = &op;
+    lab_start(lab, 1, 1);
+    lab_init_group(lab);
+    commit(lab, level_raise(KL_LEVEL_NEWEST));
+    commit(lab, create);
+    for (unsigned i = 0; i < 30; i++) {
+        commit(lab, &policy);
+    }
+    while (!enlarges_for(lab, LOOP, &policy)) {
+        CHECK(++rounds < ROUNDS_MAX);
+    }
+    CHECK(rounds > 100 && enlarges_for(lab, LOOP, vault_update("team")));
+    CHECK(!enlarges_for(lab, OTHER, &policy));
+    item.item_id.len = 0; /* The loop's caller can still remove the policy. */
+    CHECK(!enlarges_for(lab, LOOP, &policy));
+    lab->later_ms = KL_DAY_MS / 24;
+    commit(lab, vault_update("team"));
+    CHECK(!enlarges_for(lab, LOOP, vault_update("team")));
     lab_free(lab);
 }
