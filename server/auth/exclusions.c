@@ -85,7 +85,7 @@ static bool means_provider(const struct parts *entry, const struct parts *action
 {
     return entry->provider[0] == '\0' || kl_action_matches(entry->provider, action->provider) ||
            is_near(entry->provider, action->provider, PROVIDER_SLIPS) ||
-           (ends_with(entry->provider, "keyvault") && ends_with(action->provider, "keyvault"));
+           (strstr(entry->provider, "vault") != NULL && ends_with(action->provider, "keyvault"));
 }
 
 /* Returns true if the entry's path matches the last segments of `path`. */

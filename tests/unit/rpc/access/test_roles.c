@@ -322,6 +322,8 @@ TEST(roles, mistaken_exclusions)
         {"*/certificatecontact/*", true, LOSES(CONTACTS)},
         {"Microsoft.KeyVault/vaults/accessPolicy/write", false, LOSES(VAULT_SET_POLICY)},
         {"Microsoft.Authorization/roleAssignment/*", false, LOSES(ROLE_ASSIGN) | LOSES(ROLE_READ)},
+        {"Microsoft.Vault/vaults/secrets/purge/action", true, LOSES(SECRET_PURGE)},
+        {"Microsoft.KeyVault.vaults/secrets/purge/action", true, LOSES(SECRET_PURGE)},
         {"*/secrets/read", true, LOSES(SECRET_GET)},
         {"*/secrets/write", true, LOSES(SECRET_SET)},
         {"*/keys/write", true, LOSES(KEY_CREATE) | LOSES(KEY_IMPORT)},
