@@ -167,6 +167,24 @@ static const json_t *read_keys(struct kl_exchange *x)
     return keys;
 }
 
+/* Records an error for an entry that has no certificate and names none that the principal has. It
+ * comes from an outdated GET, and the PATCH would remove the certificates that were added since. */
+static void check_kept(struct kl_exchange *x, const Kluis__V1__Principal *p, const json_t *keys)
+{
+    for (size_t i = 0; i < json_array_size(keys); i++) {
+        const json_t *entry = json_array_get(keys, i);
+        bool known = json_is_string(kl_data_get(x, entry, "key"));
+
+        for (size_t k = 0; !known && k < p->n_credentials; k++) {
+            known = listed(x, keys, p->credentials[k]->id) == entry;
+        }
+        if (!known) {
+            kl_data_wrong(x, "keyCredentials.keyId",
+                          "the id of a current certificate; read the principal again");
+        }
+    }
+}
+
 /* Lets a client send back the credentials from a GET, but records an error for changes that a PATCH
  * cannot make. */
 static void check_unchanged(struct kl_exchange *x, const Kluis__V1__Principal *p,
@@ -316,6 +334,7 @@ void kl_graph_patch(struct kl_exchange *x)
         kl_data_wrong(x, "displayName", "the current name, because principals cannot be renamed");
     }
     keys = read_keys(x);
+    check_kept(x, p, keys);
     check_unchanged(x, p, keys);
     read_rest(x, &state);
     if (kl_arm_is_wrong(x) || (state.set_disabled && !set_state(x, &state, &p))) {

@@ -48,6 +48,8 @@ refuses '400 BadRequest' usage PATCH "$service" "{\"keyCredentials\":[{\"key\":\
 gives '' . PATCH "$service" "{\"keyCredentials\":[{\"key\":\"$key\",\"endDateTime\":\"$end\"}]}"
 gives "$end" '.keyCredentials[0].endDateTime' GET "$service"
 refuses '400 BadRequest' endDateTime PATCH "$service" "$(jq '.keyCredentials[0].endDateTime = "2020-01-01T00:00:00Z"' answer)"
+refuses '400 BadRequest' keyId PATCH "$service" '{"keyCredentials":[{"keyId":"00000000-0000-4000-8000-000000000009"}]}'
+gives 1 '.keyCredentials | length' GET "$service"
 
 # Terraform and az send settings that restrict nothing, and Terraform sends times with the local offset.
 gives tf .displayName POST /v1.0/applications '{"displayName":"tf","api":{"requestedAccessTokenVersion":2},
