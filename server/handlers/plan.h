@@ -210,9 +210,11 @@ struct kl_call {
     /* Does the same for a revocation in the vault's certificate authority of that name. */
     enum kl_status (*may_revoke)(const struct kl_call *call, const Kluis__Store__VaultRecord *vault,
                                  const char *name);
-    /* Sets *yes if the approver of a purge still exists, is enabled and is permitted to make this
-     * call. Use it only for purges, while call->read is open. */
-    enum kl_status (*approver_may)(const struct kl_call *call, const char *approver, bool *yes);
+    /* Sets *yes if the approver of a purge still exists, is enabled, is permitted to make this
+     * call, and has no token revocation after `serial`. Use it only for purges, while call->read is
+     * open. */
+    enum kl_status (*approver_may)(const struct kl_call *call, const char *approver,
+                                   uint64_t serial, bool *yes);
     struct kl_write_guard guard;
     uint8_t request_id[KL_ID_LEN];
     uint64_t expires_ms;  /* The value for Command.expires_ms in the commands of this call. */

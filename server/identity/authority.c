@@ -30,6 +30,7 @@ struct proven {
     bool names_credential;          /* The token comes from an emergency login; see credential.h. */
     uint64_t begins_ms, expires_ms; /* The "nbf" and "exp" claims; begins_ms is 0 without "nbf". */
     char *claimed; /* An owned copy of the token's claimed groups, or NULL if it has none. */
+    bool disabled; /* The token is refused because its principal is disabled or deleted. */
 };
 
 /* An entry in the cache of verified tokens. */
@@ -323,6 +324,7 @@ static enum kl_status load_who(struct kl_authority *a, const struct kl_view *vie
     st = st == KL_OK ? load_groups(a, view, claimed, who) : st;
     if (st == KL_OK) {
         (void)snprintf(who->app_id, sizeof who->app_id, "%s", p->app_id);
+        who->revocation_serial = kl_revocation_serial(p);
         *out = who;
     } else {
         kl_who_release(who);
@@ -511,7 +513,7 @@ static uint64_t number_in(const struct kl_jwt *jwt, const char *claim)
 /* Refuses a verified token that a revocation has ended. A cached token needs no such check, because
  * every change to a principal or an issuer empties the cache. */
 static enum kl_status check_revocations(const struct kl_authority *a, const struct kl_jwt *jwt,
-                                        const char *principal_id, char *why, size_t why_len)
+                                        struct proven *token, char *why, size_t why_len)
 {
     struct kl_group *metadata = a->o.metadata(a->o.ctx);
     const char *origin = kl_jwt_text(jwt, KL_CLAIM_ORIGIN);
@@ -525,7 +527,7 @@ static enum kl_status check_revocations(const struct kl_authority *a, const stru
         return KL_UNAVAILABLE;
     }
     kl_arena_init(&scratch);
-    st = kl_metadata_get(&read.view, &scratch, KL_ITEM_PRINCIPAL, principal_id, &e);
+    st = kl_metadata_get(&read.view, &scratch, KL_ITEM_PRINCIPAL, token->principal_id, &e);
     if (st == KL_OK && e.value != NULL) {
         st = kl_issuer_generation(&read.view, &scratch, e.value, origin, &generation);
     }
@@ -534,6 +536,7 @@ static enum kl_status check_revocations(const struct kl_authority *a, const stru
         (kl_token_is_revoked(e.value, origin, number_in(jwt, KL_CLAIM_SERIAL)) ||
          number_in(jwt, KL_CLAIM_GENERATION) < generation)) {
         (void)snprintf(why, why_len, "the access token was revoked; log in again");
+        token->disabled = ((const Kluis__Item__Principal *)e.value)->disabled;
         st = KL_UNAUTHENTICATED;
     }
     kl_arena_done(&scratch);
@@ -572,7 +575,7 @@ static enum kl_status prove(const struct kl_authority *a, const struct kl_jwt_ke
         out->begins_ms = kl_jwt_time_ms(jwt, "nbf");
         out->expires_ms = kl_jwt_time_ms(jwt, "exp");
         st = copy_claimed(out, kl_jwt_text(jwt, KL_CLAIM_GROUPS));
-        st = st == KL_OK ? check_revocations(a, jwt, id, why, why_len) : st;
+        st = st == KL_OK ? check_revocations(a, jwt, out, why, why_len) : st;
     }
     kl_jwt_free(jwt);
     return st;
@@ -674,10 +677,11 @@ enum kl_status kl_authority_check(struct kl_authority *a, const struct kl_verifi
         out->expires_ms = proven.expires_ms;
         st = find_who(a, proven.principal_id, proven.claimed == NULL ? "" : proven.claimed,
                       &out->who);
-        if (st == KL_UNAUTHENTICATED) {
-            out->reason = KL_REASON_PRINCIPAL_DISABLED;
-            (void)snprintf(why, why_len, "the principal of the token is disabled or was deleted");
-        }
+        proven.disabled = st == KL_UNAUTHENTICATED;
+    }
+    if (proven.disabled) {
+        out->reason = KL_REASON_PRINCIPAL_DISABLED;
+        (void)snprintf(why, why_len, "the principal of the token is disabled or was deleted");
     }
     (void)pthread_mutex_unlock(&a->lock);
     kl_free(proven.claimed);

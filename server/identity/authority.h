@@ -38,6 +38,7 @@ struct kl_who {
     char app_id[KL_UUID_LEN + 1]; /* The client id of a service principal; "" for a user. */
     char name[KL_OBJECT_NAME_MAX + 1];
     enum kl_principal_kind kind;
+    uint64_t revocation_serial; /* See credential.h. */
     /* The union of the permissions of all grants, including those of the groups. */
     uint64_t permission_mask;
     char *claimed; /* The claimed groups (membership.h) of the caller's token, or "". */

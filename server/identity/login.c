@@ -424,7 +424,9 @@ static enum kl_status enter(const struct kl_login *l, const char *principal_id,
     c = st == KL_OK ? password_of(l, p) : NULL;
     if (c != NULL && strcmp(c->id, out->credential_id) == 0) {
         name_credential(l, c, out);
-        return KL_OK;
+        return kl_token_is_revoked(p, c->id, out->revocation_serial)
+                   ? refuse(why, why_len, "the user's tokens were revoked: log in again")
+                   : KL_OK;
     }
     st = st == KL_OK ? kl_sign_on_holds(l->view, l->arena, p, out->credential_id, out->origin_id,
                                         &out->signed_on)

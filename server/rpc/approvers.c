@@ -32,12 +32,16 @@ static enum kl_status find_approver(const struct kl_work *w, const char *approve
 }
 
 /* Authorizes the same request for the approver, so that both decisions follow the same rules. */
-enum kl_status kl_approver_may(const struct kl_call *call, const char *approver, bool *yes)
+enum kl_status kl_approver_may(const struct kl_call *call, const char *approver, uint64_t serial,
+                               bool *yes)
 {
     const struct kl_work *w = (const struct kl_work *)call;
     struct kl_work as = {.call = {.route = call->route, .request = call->request}, .d = w->d};
     enum kl_status st = find_approver(w, approver, &as);
 
+    if (as.call.who != NULL && as.call.who->revocation_serial > serial) {
+        st = KL_UNAUTHENTICATED;
+    }
     kl_arena_init(&as.arena);
     as.call.arena = &as.arena;
     st = st == KL_OK ? kl_authorise(&as) : st;

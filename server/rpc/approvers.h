@@ -6,6 +6,6 @@
 
 /* Implements kl_call.approver_may. */
 KL_MUST_USE enum kl_status kl_approver_may(const struct kl_call *call, const char *approver,
-                                           bool *yes);
+                                           uint64_t serial, bool *yes);
 
 #endif

@@ -548,9 +548,11 @@ static int read_certificate(struct kl_cli *cli, ProtobufCBinaryData *out)
 }
 
 /* Sets *federated if the options describe a federated credential. Refuses an incomplete one, or one
- * combined with the option `other`. */
-static int read_kind(struct kl_cli *cli, enum kl_cli_opt other, bool *federated)
+ * combined with an option of another kind of credential. */
+static int read_kind(struct kl_cli *cli, bool *federated)
 {
+    static const enum kl_cli_opt others[] = {KL_OPT_CERTIFICATE, KL_OPT_KEY_ID, KL_OPT_EXPIRES,
+                                             KL_OPT_DISPLAY_NAME};
     const bool issuer = cli->args.given[KL_OPT_ISSUER];
 
     *federated = issuer || cli->args.given[KL_OPT_SUBJECT] || cli->args.given[KL_OPT_CLAIM];
@@ -558,10 +560,13 @@ static int read_kind(struct kl_cli *cli, enum kl_cli_opt other, bool *federated)
         return kl_cli_complain(cli, KL_CLI_USAGE,
                                "a federated credential needs both --issuer and --subject");
     }
-    return *federated && cli->args.given[other]
-               ? kl_cli_complain(cli, KL_CLI_USAGE, "give either %s or --issuer, not both",
-                                 kl_cli_options[other].name)
-               : KL_CLI_OK;
+    for (size_t i = 0; *federated && i < sizeof others / sizeof others[0]; i++) {
+        if (cli->args.given[others[i]]) {
+            return kl_cli_complain(cli, KL_CLI_USAGE, "give either %s or --issuer, not both",
+                                   kl_cli_options[others[i]].name);
+        }
+    }
+    return KL_CLI_OK;
 }
 
 int kl_cli_credential_add(struct kl_cli *cli)
@@ -571,7 +576,7 @@ int kl_cli_credential_add(struct kl_cli *cli)
     const Kluis__V1__PrincipalAddCredentialResponse *r;
     void *response = NULL;
     bool federated = false;
-    int code = read_kind(cli, KL_OPT_CERTIFICATE, &federated);
+    int code = read_kind(cli, &federated);
     enum kluis_status st;
 
     if (code != KL_CLI_OK || federated) {
@@ -621,7 +626,7 @@ int kl_cli_credential_remove(struct kl_cli *cli)
     const Kluis__V1__PrincipalRemoveCredentialResponse *r;
     void *response = NULL;
     bool federated = false;
-    int code = read_kind(cli, KL_OPT_KEY_ID, &federated);
+    int code = read_kind(cli, &federated);
     enum kluis_status st;
 
     if (code != KL_CLI_OK) {

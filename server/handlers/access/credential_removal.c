@@ -1,7 +1,9 @@
 /* Removes the credentials of principals, and revokes their tokens (server/identity/credential.h). */
 #include "server/handlers/access/principals.h"
 
+#include "server/auth/credentials.h"
 #include "server/identity/accounts.h"
+#include "server/identity/sso.h"
 #include "server/identity/trust.h"
 
 #include <stdio.h>
@@ -75,6 +77,32 @@ static enum kl_status end_tokens(struct kl_call *call, Kluis__Item__Principal *p
     return add_revocation(call, p, p->kind == KL_PRINCIPAL_USER && !federated ? "" : id);
 }
 
+enum kl_status kl_end_all_tokens(struct kl_call *call, Kluis__Item__Principal *p)
+{
+    return add_revocation(call, p, "");
+}
+
+/* Refuses to unlink a disabled user from a provider of single sign-on. Only that link keeps the
+ * account from getting a new user, with the roles of the provider's groups. */
+static enum kl_status check_unlinking(struct kl_call *call, const Kluis__Item__Principal *now,
+                                      const Kluis__Item__Federated *f)
+{
+    struct kl_metadata_entry provider;
+    enum kl_status st;
+
+    if (!now->disabled || now->kind != KL_PRINCIPAL_USER) {
+        return KL_OK;
+    }
+    st = kl_provider_read(&call->read->view, call->arena, f->issuer, &provider);
+    if (st != KL_OK) {
+        return st == KL_NOT_FOUND ? KL_OK : st;
+    }
+    return kl_call_field(call, KL_NOT_ALLOWED, "federated",
+                         "without this credential, the disabled user's account could sign in "
+                         "again as a new user; keep it, or block the account at the provider and "
+                         "delete the user");
+}
+
 enum kl_status kl_note_removed_credentials(struct kl_call *call, const Kluis__Item__Principal *old,
                                            bool keep_tokens, Kluis__Item__Principal *now)
 {
@@ -94,10 +122,17 @@ enum kl_status kl_note_removed_credentials(struct kl_call *call, const Kluis__It
         list[n] = old->removed_credentials[n];
     }
     for (size_t i = 0; st == KL_OK && i < before.n; i++) {
-        if (!has_id(&after, before.all[i])) {
-            list[n++] = kl_arena_text(call->arena, before.all[i]);
-            st =
-                keep_tokens ? KL_OK : end_tokens(call, now, before.all[i], i >= old->n_credentials);
+        const bool federated = i >= old->n_credentials;
+
+        if (has_id(&after, before.all[i])) {
+            continue;
+        }
+        list[n++] = kl_arena_text(call->arena, before.all[i]);
+        if (federated) {
+            st = check_unlinking(call, now, old->federated[i - old->n_credentials]);
+        }
+        if (st == KL_OK && !keep_tokens) {
+            st = end_tokens(call, now, before.all[i], federated);
         }
     }
     if (level >= KL_LEVEL_18) {
@@ -109,9 +144,22 @@ enum kl_status kl_note_removed_credentials(struct kl_call *call, const Kluis__It
 
 /* ---- removing and revoking ---- */
 
-/* Makes *now a copy of the principal without the credential, which may be of any kind or absent. */
+/* Returns true if the credential has the same certificate as the principal's credential `id`. */
+static bool is_twin(const Kluis__Item__Principal *p, const char *id,
+                    const Kluis__Item__Credential *c)
+{
+    for (size_t i = 0; c->kind == KL_CREDENTIAL_CERTIFICATE && i < p->n_credentials; i++) {
+        if (strcasecmp(p->credentials[i]->id, id) == 0) {
+            return kl_bytes_eq(kl_pb_view(p->credentials[i]->verifier), kl_pb_view(c->verifier));
+        }
+    }
+    return false;
+}
+
+/* Makes *now a copy of the principal without the credential, which may be of any kind or absent.
+ * With `twins`, a certificate that was added several times goes entirely. */
 static enum kl_status take_out(struct kl_call *call, struct kl_changes *changes,
-                               const Kluis__Item__Principal *old, const char *id,
+                               const Kluis__Item__Principal *old, const char *id, bool twins,
                                Kluis__Item__Principal *now)
 {
     struct ids ids;
@@ -125,7 +173,7 @@ static enum kl_status take_out(struct kl_call *call, struct kl_changes *changes,
         return KL_NO_MEMORY;
     }
     for (size_t i = 0; st == KL_OK && i < old->n_credentials; i++) {
-        if (strcasecmp(ids.all[i], id) != 0) {
+        if (strcasecmp(ids.all[i], id) != 0 && !(twins && is_twin(old, id, old->credentials[i]))) {
             now->credentials[now->n_credentials++] = old->credentials[i];
         }
     }
@@ -152,14 +200,13 @@ static enum kl_status revoke_again(struct kl_call *call, Kluis__Item__Principal 
     }
     return kl_call_field(call, KL_NOT_FOUND, "credential_id",
                          "the principal has no such credential, and no record of its removal; "
-                         "check the id, or disable the principal for 65 minutes to end all its "
-                         "tokens");
+                         "check the id, or disable and enable the principal to end all its tokens");
 }
 
 enum removal {
     KEEP_TOKENS,
     END_TOKENS,
-    END_TOKENS_AGAIN, /* The credential may have been removed before. */
+    REVOKE, /* The credential may have been removed before, or added twice. */
 };
 
 static enum kl_status plan_removal(struct kl_call *call, const char *who, const char *id,
@@ -172,14 +219,14 @@ static enum kl_status plan_removal(struct kl_call *call, const char *who, const 
     enum kl_status st = kl_principal_of(call, "id", who, &e);
 
     st = st == KL_OK ? kl_call_changes(call, &changes) : st;
-    st = st == KL_OK ? take_out(call, changes, e.value, id, &now) : st;
+    st = st == KL_OK ? take_out(call, changes, e.value, id, how == REVOKE, &now) : st;
     if (st != KL_OK) {
         return st;
     }
     old = e.value;
     if (now.n_credentials != old->n_credentials || now.n_federated != old->n_federated) {
         st = kl_note_removed_credentials(call, old, how == KEEP_TOKENS, &now);
-    } else if (how == END_TOKENS_AGAIN) {
+    } else if (how == REVOKE) {
         st = revoke_again(call, &now, id);
     } else if (!kl_call_is_retry(call)) {
         st = kl_call_field(call, KL_NOT_FOUND, "credential_id",
@@ -221,7 +268,7 @@ enum kl_status kl_plan_principal_revoke_credential(struct kl_call *call, struct 
                  : kl_call_field(call, KL_NOT_FOUND, "federated.issuer",
                                  "no trusted issuer has this name");
     }
-    return st == KL_OK ? plan_removal(call, req->id, f == NULL ? req->credential_id : id,
-                                      END_TOKENS_AGAIN, plan)
-                       : st;
+    return st == KL_OK
+               ? plan_removal(call, req->id, f == NULL ? req->credential_id : id, REVOKE, plan)
+               : st;
 }

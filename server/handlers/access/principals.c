@@ -347,6 +347,11 @@ enum kl_status kl_plan_principal_create(struct kl_call *call, struct kl_plan *pl
         st = kl_call_field(call, KL_INVALID_ARGUMENT, "with_secret",
                            "only a service principal can have a client secret");
     }
+    if (st == KL_OK && !req->with_secret && req->secret_expires_ms != 0) {
+        st = kl_call_field(call, KL_INVALID_ARGUMENT, "secret_expires_ms",
+                           "only a client secret can have an expiry here, and this principal gets "
+                           "none; omit the expiry");
+    }
     if (st == KL_OK && strcmp(req->kind, "user") != 0 && req->password[0] != '\0') {
         st =
             kl_call_field(call, KL_INVALID_ARGUMENT, "password", "only a user can have a password");
@@ -514,6 +519,24 @@ static void set_password(Kluis__Item__Principal *now, Kluis__Item__Credential *p
     now->credentials = all;
 }
 
+/* Ends the tokens that an update withdraws. Disabling ends all, so that enabling revives none. */
+static enum kl_status end_withdrawn_tokens(struct kl_call *call,
+                                           const Kluis__V1__PrincipalUpdateRequest *req,
+                                           const Kluis__Item__Principal *old,
+                                           Kluis__Item__Principal *now)
+{
+    uint32_t level = KL_LEVEL_1;
+    enum kl_status st = kl_call_level(call, &level);
+    /* Enabling counts too, because earlier releases disabled a principal and kept its tokens. */
+    const bool ends_all =
+        level >= KL_LEVEL_18 && (now->disabled != old->disabled || req->password[0] != '\0');
+
+    if (st == KL_OK) {
+        st = kl_note_removed_credentials(call, old, req->keep_tokens || ends_all, now);
+    }
+    return st == KL_OK && ends_all ? kl_end_all_tokens(call, now) : st;
+}
+
 static enum kl_status fill_update(struct kl_call *call, struct kl_changes *changes,
                                   const Kluis__V1__PrincipalUpdateRequest *req,
                                   const struct kl_metadata_entry *e)
@@ -551,7 +574,7 @@ static enum kl_status fill_update(struct kl_call *call, struct kl_changes *chang
         now.federated = f.list;
         now.n_federated = f.n;
     }
-    st = st == KL_OK ? kl_note_removed_credentials(call, old, req->keep_tokens, &now) : st;
+    st = st == KL_OK ? end_withdrawn_tokens(call, req, old, &now) : st;
     kl_changes_put(changes, KL_ITEM_PRINCIPAL, now.id, e->record, &now.base);
     st = st == KL_OK ? kl_respond_principal(call, &now, e->record->created_ms) : st;
     kl_buf_wipe(&verifier);

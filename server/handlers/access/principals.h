@@ -32,6 +32,8 @@ KL_MUST_USE enum kl_status kl_note_removed_credentials(struct kl_call *call,
                                                        const Kluis__Item__Principal *old,
                                                        bool keep_tokens,
                                                        Kluis__Item__Principal *now);
+/* Ends every token that the principal has obtained so far. It fails below feature level 18. */
+KL_MUST_USE enum kl_status kl_end_all_tokens(struct kl_call *call, Kluis__Item__Principal *p);
 /* Adds the deletion of the item that maps a federated credential to its principal. */
 KL_MUST_USE enum kl_status kl_drop_federated_name(struct kl_call *call, struct kl_changes *changes,
                                                   const Kluis__Item__Federated *f);

@@ -469,16 +469,18 @@ static enum kl_status store_issuer(struct kl_call *call, struct kl_plan *plan)
     Kluis__Item__TrustedIssuer issuer = *s->lookup.issuer;
     const char *secret = requested(call)->client_secret;
     const bool replaced = s->in_use && replaces_keys(old, &issuer);
+    const bool asks_to_replace = ((const Kluis__V1__TrustSetRequest *)call->request)->replace_keys;
     enum kl_status st;
 
-    if (replaced && !((const Kluis__V1__TrustSetRequest *)call->request)->replace_keys) {
+    if (replaced && !asks_to_replace) {
         return kl_call_field(call, KL_NOT_ALLOWED, "replace_keys",
                              "all keys would be replaced, so the new keys would get this issuer's "
                              "principals; give another Kubernetes cluster its own --name, or add "
                              "--replace-keys");
     }
     if (old != NULL && s->level >= KL_LEVEL_20) {
-        issuer.generation = withdraws_logins(old, &issuer)
+        /* A refresh may have replaced a stolen key already, so the request alone decides. */
+        issuer.generation = asks_to_replace || withdraws_logins(old, &issuer)
                                 ? kl_serial_after(old->generation, call->time_ms)
                                 : old->generation;
     }

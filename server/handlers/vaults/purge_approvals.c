@@ -3,8 +3,9 @@
  * only recorded. Each purge call for the same target by another principal is an approval, and the
  * k-th approval performs the purge. A request expires after one day, and a target that is recovered
  * and deleted again needs new approvals. An approval counts only while its principal is still
- * allowed to make the same call. Approvals are counted by principal, however many groups give it
- * the permission. Its external groups are those that its token had when it approved.
+ * allowed to make the same call, and until any of its tokens are revoked. Approvals are counted by
+ * principal, however many groups give it the permission. Its external groups are those that its
+ * token had when it approved.
  */
 #include "server/handlers/vaults/purge_approvals.h"
 
@@ -70,6 +71,7 @@ static bool is_current(const Kluis__Item__PurgeRequest *r, const struct kl_purge
  * borrowed. */
 struct approvers {
     char *names[KL_PURGE_APPROVALS_MAX + 1];
+    uint64_t serials[KL_PURGE_APPROVALS_MAX + 1];
     size_t n;
     bool has_caller;
     char *claimed[KL_PURGE_APPROVALS_MAX + 1]; /* Their entries for PurgeRequest.claimed. */
@@ -89,6 +91,11 @@ static char *claimed_by(const Kluis__Item__PurgeRequest *r, const char *name)
     return NULL;
 }
 
+static uint64_t serial_of_caller(const struct kl_call *call)
+{
+    return call->who == NULL ? 0 : call->who->revocation_serial;
+}
+
 static enum kl_status count_approvers(const struct kl_call *call,
                                       const Kluis__Item__PurgeRequest *r, const char *who,
                                       struct approvers *out)
@@ -98,11 +105,18 @@ static enum kl_status count_approvers(const struct kl_call *call,
     for (size_t i = 0; st == KL_OK && i <= r->n_approved_by && i <= KL_PURGE_APPROVALS_MAX; i++) {
         char *name = i == 0 ? r->requested_by : r->approved_by[i - 1];
         char *claimed = claimed_by(r, name);
-        bool counts = strcmp(name, who) == 0;
+        /* An approval from before feature level 20 has no serial. */
+        const uint64_t serial = i < r->n_serials ? r->serials[i] : UINT64_MAX;
+        bool counts = false;
 
-        out->has_caller = out->has_caller || counts;
-        st = counts ? KL_OK : call->approver_may(call, claimed == NULL ? name : claimed, &counts);
+        if (strcmp(name, who) == 0) {
+            counts = serial_of_caller(call) <= serial;
+            out->has_caller = counts;
+        } else {
+            st = call->approver_may(call, claimed == NULL ? name : claimed, serial, &counts);
+        }
         if (st == KL_OK && counts) {
+            out->serials[out->n] = serial;
             out->names[out->n++] = name;
         }
         if (st == KL_OK && counts && claimed != NULL) {
@@ -135,8 +149,10 @@ static enum kl_status store_request(struct kl_call *call, const struct kl_purge_
 {
     Kluis__Item__PurgeRequest now = KLUIS__ITEM__PURGE_REQUEST__INIT;
     struct kl_changes *changes = NULL;
-    enum kl_status st = kl_call_changes(call, &changes);
+    uint32_t level = KL_LEVEL_1;
+    enum kl_status st = kl_call_level(call, &level);
 
+    st = st == KL_OK ? kl_call_changes(call, &changes) : st;
     if (st != KL_OK) {
         return st;
     }
@@ -152,6 +168,8 @@ static enum kl_status store_request(struct kl_call *call, const struct kl_purge_
     now.requested_by = approvers->names[0];
     now.approved_by = approvers->names + 1;
     now.n_approved_by = approvers->n - 1;
+    now.serials = approvers->serials;
+    now.n_serials = level >= KL_LEVEL_20 ? approvers->n : 0;
     now.claimed = approvers->claimed;
     now.n_claimed = approvers->claimed_n;
     kl_changes_of_vault(changes, of->vault->name, of->vault->vault_id);
@@ -216,6 +234,7 @@ enum kl_status kl_purge_approved(struct kl_call *call, const struct kl_purge_of 
     if (approvers.has_caller) {
         return waits(call, of, of->vault->purge_approvals + 1 - (uint32_t)approvers.n);
     }
+    approvers.serials[approvers.n] = serial_of_caller(call);
     approvers.names[approvers.n++] = who;
     if (call->who != NULL && call->who->claimed[0] != '\0') {
         (void)snprintf(claimed, sizeof claimed, "%s/%s", who, call->who->claimed);

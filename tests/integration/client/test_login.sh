@@ -129,6 +129,13 @@ for kind in 'RSA -pkeyopt rsa_keygen_bits:2048' 'EC -pkeyopt ec_paramgen_curve:P
     kluis login --service-principal -u "$(field appId root)" --password-file secret -o none
 done
 fails 5 'no valid certificate' kluis login --service-principal -u "$(field appId root)" --certificate both
+twin=$(kluis principal credential add --id "$(field appId app)" --certificate both --query 'credentials[-1].keyId')
+kluis principal credential remove --id "$(field appId app)" --key-id "$twin" -o none
+fails 5 'UNAUTHENTICATED' kluis login --service-principal -u "$(field appId app)" --certificate both
+fails 2 '--expires' kluis principal credential add --id "$(field appId app)" --issuer ci --subject x --expires 2035-01-02
+fails 2 '--display-name' kluis principal credential add --id "$(field appId app)" --issuer ci --subject x --display-name x
+fails 7 'only a client secret' kluis principal create -n temp --kind user --expires 2035-01-02
+fails 7 'only a client secret' kluis principal create -n temp --no-secret --expires 2035-01-02
 fails 8 'no private key' kluis login --service-principal -u "$(field appId app)" --certificate crt
 fails 7 'has no certificate' kluis principal credential add --id "$(field appId app)" --certificate key
 old=$(kluis principal show --id "$(field appId app)" --query "credentials[?kind=='secret'].keyId | [0]" -o tsv)

@@ -525,7 +525,18 @@ def test_administrators_end_sessions(b):
     kluis("principal update --id ann@corp --enabled false")
     b.is_refused(approve(b.begin()), "disabled")
     assert "disabled" in b.refresh(tokens)["error_description"]
+    for option in [], ["--keep-tokens"]:  # Without her credential, she would log in as a new user.
+        done = subprocess.run(["kluis", *"principal credential remove --id ann@corp --issuer corp --subject id-ann".split(), *option],
+                              capture_output=True, text=True)
+        assert done.returncode != 0 and "could sign in again as a new user" in done.stderr, done.stderr
     kluis("principal update --id ann@corp --enabled true")
+    assert "log in again" in b.refresh(tokens)["error_description"]
+    tokens = b.log_in()
+    trust("corp")
+    assert "access_token" in b.refresh(tokens)
+    trust("corp", None, "--replace-keys")  # The cluster may have fetched the new keys already.
+    assert "log in again" in b.refresh(tokens)["error_description"]
+    tokens = b.log_in()
     begun = approve(b.begin())
     kluis("principal create --kind user --name linked")
     kluis("principal credential add --id linked --issuer corp --subject id-linked")

@@ -262,6 +262,24 @@ TEST(guards, approver_must_exist_and_be_enabled)
     fix_free(s.f);
 }
 
+/* An approval may have come from the stolen token, so the principal must give it again. */
+TEST(guards, approval_ends_with_the_tokens)
+{
+    struct scene s = scene_new(KL_LEVEL_20, 2);
+
+    CHECK_OK(run(&s, ADMIN, "Delete", SECRET));
+    CHECK_STATUS(run(&s, s.ann.token, "Purge", SECRET), KL_NOT_ALLOWED);
+    for (int i = 0; i < 2; i++) {
+        set_disabled(&s, &s.ann, true);
+        set_disabled(&s, &s.ann, false);
+        people_login(s.f, &s.ann);
+        CHECK_STATUS(run(&s, i == 0 ? s.ann.token : s.bob.token, "Purge", SECRET), KL_NOT_ALLOWED);
+    }
+    CHECK_STATUS(run(&s, ADMIN, "Purge", SECRET), KL_NOT_ALLOWED);
+    CHECK_OK(run(&s, s.ann.token, "Purge", SECRET));
+    fix_free(s.f);
+}
+
 /* Checks that the only pending purge has this requester and number of approvers. `first` is NULL if
  * no purge must be listed. */
 static void check_listed(struct scene *s, const struct person *first, size_t others)

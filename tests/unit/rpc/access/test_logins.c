@@ -110,6 +110,9 @@ TEST(logins, refresh)
     check_call(f, "/kluis.v1.Identity/Token", &req.base, KL_UNAUTHENTICATED, "refresh_token",
                "disabled");
     update_ann(f, "", false);
+    check_call(f, "/kluis.v1.Identity/Token", &req.base, KL_UNAUTHENTICATED, "refresh_token",
+               "revoked");
+    log_in(f, token);
     CHECK_OK(call_status(f, "/kluis.v1.Identity/Token", &req.base));
     update_ann(f, password, false); /* Setting the same password again also counts as a change. */
     check_call(f, "/kluis.v1.Identity/Token", &req.base, KL_UNAUTHENTICATED, "refresh_token",

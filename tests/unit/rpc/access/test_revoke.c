@@ -137,6 +137,33 @@ TEST(revoke, ends_refresh_tokens)
     fix_free(f);
 }
 
+TEST(revoke, a_new_password_ends_kept_tokens)
+{
+    const Kluis__V1__WhoamiRequest me = KLUIS__V1__WHOAMI_REQUEST__INIT;
+    Kluis__V1__PrincipalRemoveCredentialRequest removal =
+        KLUIS__V1__PRINCIPAL_REMOVE_CREDENTIAL_REQUEST__INIT;
+    Kluis__V1__PrincipalUpdateRequest update = KLUIS__V1__PRINCIPAL_UPDATE_REQUEST__INIT;
+    Kluis__V1__TokenRequest login = KLUIS__V1__TOKEN_REQUEST__INIT;
+    struct fix *f = people_new();
+    struct person ann;
+    struct answer a;
+
+    add_ann(f);
+    login.client_id = removal.id = update.id = TEXT("ann");
+    login.password = update.password = TEXT(password);
+    a = succeeds(f, "/kluis.v1.Identity/UserToken", &login.base);
+    (void)snprintf(ann.token, sizeof ann.token, "Bearer %s",
+                   ((Kluis__V1__TokenResponse *)a.response)->access_token);
+    removal.credential_id = ((Kluis__V1__TokenResponse *)a.response)->credential->id;
+    removal.keep_tokens = true;
+    CHECK_OK(call_status(f, "/kluis.v1.Principals/RemoveCredential", &removal.base));
+    CHECK_OK(people_status(f, &ann, "/kluis.v1.Identity/Whoami", &me.base));
+    CHECK_OK(call_status(f, "/kluis.v1.Principals/Update", &update.base));
+    CHECK_STATUS(people_status(f, &ann, "/kluis.v1.Identity/Whoami", &me.base), KL_UNAUTHENTICATED);
+    answer_free(&a);
+    fix_free(f);
+}
+
 TEST(revoke, ends_authorization_and_device_codes)
 {
     struct fix *f = people_new();
