@@ -24,6 +24,7 @@ struct kl_node_clock {
     atomic_int_least64_t time_us, calendar_us;
     atomic_bool slowed; /* The cluster time runs slower, so time_us does not describe it. */
     atomic_bool has_older_node;
+    atomic_bool hears_majority;
     atomic_uint_least64_t grace_us; /* The monotonic time at which the day of grace ends, or 0. */
     atomic_bool held;
     atomic_uint_least64_t jumps;
@@ -97,6 +98,12 @@ const struct kl_clock *kl_node_clock_calendar(const struct kl_node_clock *nc)
 const struct kl_clock *kl_node_clock_login(const struct kl_node_clock *nc)
 {
     return &nc->login;
+}
+
+uint64_t kl_node_clock_vouched_ms(struct kl_node_clock *nc)
+{
+    return atomic_load(&nc->hears_majority) && !atomic_load(&nc->has_older_node) ? calendar_ms(nc)
+                                                                                 : 0;
 }
 
 bool kl_node_clock_in_grace(struct kl_node_clock *nc)
@@ -272,6 +279,7 @@ static void publish_locked(struct kl_node_clock *nc)
 {
     /* A reader that finds the cluster time known must also find the calendar time. */
     atomic_store(&nc->calendar_us, nc->clock.known ? nc->clock.calendar_us : INT64_MIN);
+    atomic_store(&nc->hears_majority, nc->clock.heard_n >= kl_cluster_clock_majority(&nc->clock));
     atomic_store(&nc->has_older_node, kl_cluster_clock_has_older_node(&nc->clock));
     atomic_store(&nc->time_us, nc->clock.known ? nc->clock.time_us : INT64_MIN);
     atomic_store(&nc->slowed, nc->clock.excess_us != 0);

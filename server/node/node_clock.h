@@ -39,6 +39,9 @@ const struct kl_clock *kl_node_clock_calendar(const struct kl_node_clock *nc);
 /* Returns such a clock for logins and tokens. It gives the calendar time, except while a node of a
  * release without calendar time is running: all nodes must accept each other's tokens. */
 const struct kl_clock *kl_node_clock_login(const struct kl_node_clock *nc);
+/* Returns the calendar time for other nodes to judge their calls by. It is 0 unless it rests on a
+ * majority of the clocks, and logins use it too. */
+uint64_t kl_node_clock_vouched_ms(struct kl_node_clock *nc);
 /* Returns true while the cluster time is in doubt, in which case scheduled purges must not run.
  * Cheap to call. ctx is the struct kl_node_clock. */
 bool kl_node_clock_held(void *ctx);

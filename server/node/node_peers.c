@@ -375,6 +375,11 @@ static bool vouches(void *ctx, uint64_t id, uint16_t group, uint64_t term)
                                     : admitted(node, id, kl_host_uv_group(host));
 }
 
+static uint64_t calendar_ms(void *ctx)
+{
+    return kl_node_clock_vouched_ms(((struct kl_node *)ctx)->clock);
+}
+
 enum kl_status kl_node_open_rounds(struct kl_node *node)
 {
     struct kl_rounds_options o = {
@@ -383,6 +388,7 @@ enum kl_status kl_node_open_rounds(struct kl_node *node)
         .ctx = node,
         .send = send_round,
         .vouches = vouches,
+        .calendar_ms = calendar_ms,
     };
     const enum kl_status st =
         kl_real_entropy.fill(kl_real_entropy.ctx, (uint8_t *)&o.first_id, sizeof o.first_id);

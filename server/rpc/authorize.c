@@ -34,7 +34,7 @@ static enum kl_status check_token(struct kl_work *w, struct kl_bytes token, cons
     };
     struct kl_token_holder caller = {.reason = KL_REASON_NONE};
     char why[sizeof w->call.explanation] = "";
-    const uint64_t now_ms = kl_login_time_ms(w->d);
+    const uint64_t now_ms = kl_login_time_ms(w);
     enum kl_status st;
 
     if (now_ms == 0) {
@@ -74,7 +74,7 @@ static bool is_of_seal(const struct kl_work *w, struct kl_bytes token, bool back
     }
     is = seal->token_key(seal->ctx, backups, key) &&
          kl_operator_token_is(key, backups ? KL_BACKUP_TOKEN_MS : KL_OPERATOR_LIFE_MS, token,
-                              kl_login_time_ms(w->d));
+                              kl_login_time_ms(w));
     kl_wipe(key, sizeof key);
     return is;
 }

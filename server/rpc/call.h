@@ -142,6 +142,8 @@ struct kl_work {
     bool checked; /* The call has passed the checks of prepare.c. */
     /* The applied index of the metadata replica when those checks began. */
     uint64_t checked_index;
+    /* Another node's calendar time, if its answer has shown that this node's is behind, or 0. */
+    uint64_t proven_ms;
     bool answered; /* The sweeper has already replied. */
     bool stopped;  /* The dispatcher has stopped, so the call must not use any group or peer. */
     bool has_slot; /* A concurrency slot has been passed to the waiting call. */
@@ -354,9 +356,21 @@ static inline uint64_t kl_time_ms(const struct kl_dispatch *d)
 }
 
 /* Returns the time by which tokens are judged, or 0 if it is not known yet. */
-static inline uint64_t kl_login_time_ms(const struct kl_dispatch *d)
+static inline uint64_t kl_login_time_ms(const struct kl_work *w)
 {
-    return d->o.login == NULL ? kl_time_ms(d) : kl_clock_wall_ms(d->o.login);
+    const struct kl_dispatch *d = w->d;
+    const uint64_t own_ms = d->o.login == NULL ? kl_time_ms(d) : kl_clock_wall_ms(d->o.login);
+
+    return own_ms > w->proven_ms ? own_ms : w->proven_ms;
+}
+
+/* Takes the time from the answers to w->confirm, and returns true, if this node's is far behind. */
+static inline bool kl_work_take_proven_time(struct kl_work *w)
+{
+    const bool behind = w->confirm.calendar_ms > kl_login_time_ms(w) + KL_CLOCK_AGREE_MS;
+
+    w->proven_ms = behind ? w->confirm.calendar_ms : w->proven_ms;
+    return behind;
 }
 
 /* Gives a call the current times. */
@@ -367,6 +381,9 @@ static inline void kl_work_read_clocks(struct kl_work *w)
     w->call.time_ms = kl_time_ms(w->d);
     w->call.calendar_ms = o->calendar == NULL ? w->call.time_ms : kl_clock_wall_ms(o->calendar);
     w->call.login_ms = o->login == NULL ? w->call.time_ms : kl_clock_wall_ms(o->login);
+    if (w->proven_ms > w->call.login_ms) {
+        w->call.calendar_ms = w->call.login_ms = w->proven_ms;
+    }
 }
 
 /* Returns true if the caller no longer waits for the reply: it has left, or the sweeper has sent

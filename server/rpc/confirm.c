@@ -4,8 +4,8 @@
  *
  * A call that reads a group needs this node's leadership of it. A call that depends on principals
  * or roles needs a current replica of the metadata group, also if it is refused. Both come from one
- * round, before the handler runs. If the metadata replica has changed meanwhile, the caller is
- * checked again.
+ * round, before the handler runs. If the metadata replica has changed meanwhile, or the answers show
+ * that this node's time is behind, the caller is checked again.
  *
  * A quick write that depends only on its own group is planned without a round, because its commit
  * proves the same. If its plan turns out to be anything but a proposal, that plan is discarded and
@@ -187,7 +187,8 @@ enum kl_status kl_confirm_finish(struct kl_work *w)
         p->leads[p->leads[0] != NULL] = p->group;
     }
     p->metadata |= (w->confirm.proofs & KL_PROVE_METADATA) != 0;
-    if (!w->checked || (w->call.who != NULL && kl_confirm_metadata_index(w) != w->checked_index)) {
+    if (kl_work_take_proven_time(w) || !w->checked ||
+        (w->call.who != NULL && kl_confirm_metadata_index(w) != w->checked_index)) {
         return kl_prepare_again(w);
     }
     return kl_find_group(w, w->attempt.fresh);

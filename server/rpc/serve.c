@@ -643,6 +643,7 @@ static bool continue_after_events(struct run *run, struct kl_work *w)
 static bool continue_after_catch_up(struct run *run, struct kl_work *w)
 {
     begin_attempt(w, KL_CALL_CATCHING_UP);
+    (void)kl_work_take_proven_time(w);
     run->status = check_deadline(w);
     run->status = run->status == KL_OK ? kl_prepare_again(w) : run->status;
     return continue_after_checks(run, w);

@@ -169,6 +169,7 @@ if(NOT KLUIS_SANITIZE)
   kluis_cluster_script(clocks/months $<TARGET_FILE:shifted_clock>)
   kluis_cluster_script(monitoring/check $<TARGET_FILE:shifted_clock>)
   kluis_cluster_script(clocks/holds $<TARGET_FILE:shifted_clock>)
+  kluis_cluster_script(clocks/paused_expiry $<TARGET_FILE:shifted_clock>)
 endif()
 
 # A service, an agent and an HTTPS client keep running through the maintenance procedures.

@@ -253,6 +253,8 @@ struct kl_confirm {
     /* Called once, on any thread, with KL_OK, KL_NOT_LEADER, KL_UNAVAILABLE or KL_TIMEOUT. */
     void (*done)(struct kl_confirm *c, enum kl_status status);
     void *arg;
+    /* Set before done(): the latest calendar time of the nodes that answered, or 0. */
+    uint64_t calendar_ms;
     /* The remaining members are internal. */
     struct kl_confirm *next;
     struct kl_group *group;

@@ -219,7 +219,7 @@ struct kl_round_facts {
 };
 /* A voter's answer to the newest round that it has answered. */
 struct kl_round_answer {
-    uint64_t round, term, last_index;
+    uint64_t round, term, last_index, calendar_ms;
 };
 /* The lock of the rounds guards all but `joined`. Only the group's thread writes `facts`. */
 struct kl_round_state {

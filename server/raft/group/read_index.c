@@ -18,6 +18,7 @@
 
 #include "common/alloc.h"
 #include "server/raft/group/impl.h"
+#include "server/raft/group/rounds.h"
 
 /* ---- the leader ---- */
 
@@ -36,6 +37,7 @@ static void send_answer(const struct answer *a, bool agrees)
 
     body.id = a->id;
     body.index = agrees ? a->index : 0;
+    body.calendar_ms = kl_rounds_calendar_ms(a->rounds);
     m.body_case = KLUIS__PEER__MESSAGE__BODY_READ_INDEX_RESULT;
     m.read_index_result = &body;
     kl_rounds_send(a->rounds, &a->to, 1, a->group, &m.base);
@@ -174,6 +176,7 @@ void kl_group_on_read_index_result(struct kl_group *g, const Kluis__Peer__ReadIn
     note_visible(g, in->index);
     for (struct kl_confirm *c = r->head; c != NULL && c->request <= request; c = next_of(c)) {
         c->index = c->index == 0 ? in->index : c->index;
+        c->calendar_ms = in->calendar_ms;
     }
     kl_group_wake(g);
 }

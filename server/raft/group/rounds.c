@@ -59,6 +59,7 @@ struct kl_rounds {
         struct kl_confirm confirm;
         bool busy;
         uint64_t asked, covered; /* the calls that the open and the last successful request cover */
+        uint64_t calendar_ms;    /* the time in the answer to the last successful request */
         uint64_t retry_us;
         bool at_once; /* the metadata group's voters do not answer, so calls do not wait for them */
     } read_index;
@@ -137,6 +138,18 @@ static bool metadata_is_current(const struct kl_rounds *r, const struct kl_confi
             logs_end_by(r, g, c->request, g->round.facts.applied));
 }
 
+/* Raises the call's time to the latest in the group's answers to its round. */
+static void take_times(const struct kl_group *g, struct kl_confirm *c)
+{
+    for (size_t i = 0; i < g->round.facts.voters_n; i++) {
+        const struct kl_round_answer *answer = &g->round.answers[i];
+
+        if (answer->round >= c->request && answer->calendar_ms > c->calendar_ms) {
+            c->calendar_ms = answer->calendar_ms;
+        }
+    }
+}
+
 /* ---- the read index of the metadata group ---- */
 
 static void read_index_done(struct kl_confirm *c, enum kl_status status);
@@ -186,6 +199,11 @@ static bool has_ended(struct kl_rounds *r, struct kl_confirm *c, uint64_t now)
             return true;
         }
     } else if (!of_leader || is_confirmed_leader(r, c->group, c->request)) {
+        c->calendar_ms = c->index <= r->read_index.covered ? r->read_index.calendar_ms : 0;
+        take_times(c->group, c);
+        if (of_metadata) {
+            take_times(r->groups[0], c);
+        }
         c->status = KL_OK;
         return true;
     }
@@ -358,6 +376,7 @@ static void read_index_done(struct kl_confirm *c, enum kl_status status)
     r->read_index.busy = false;
     if (status == KL_OK) {
         r->read_index.covered = r->read_index.asked;
+        r->read_index.calendar_ms = c->calendar_ms;
     } else {
         r->read_index.retry_us = now + READ_INDEX_RETRY_US;
     }
@@ -415,6 +434,11 @@ static bool vouches(const struct kl_rounds *r, uint64_t node, uint32_t group, ui
             r->options.vouches(r->options.ctx, node, (uint16_t)group, term));
 }
 
+uint64_t kl_rounds_calendar_ms(const struct kl_rounds *r)
+{
+    return r->options.calendar_ms == NULL ? 0 : r->options.calendar_ms(r->options.ctx);
+}
+
 static void answer(struct kl_rounds *r, uint64_t to, const Kluis__Peer__Round *question)
 {
     Kluis__Peer__Round m = KLUIS__PEER__ROUND__INIT;
@@ -433,6 +457,7 @@ static void answer(struct kl_rounds *r, uint64_t to, const Kluis__Peer__Round *q
         terms[i] = vouches(r, r->options.node_id, question->groups[i], terms[i]) ? terms[i] : 0;
     }
     m.id = question->id;
+    m.calendar_ms = kl_rounds_calendar_ms(r);
     m.groups = question->groups;
     m.terms = terms;
     m.n_groups = m.n_terms = question->n_groups;
@@ -483,9 +508,9 @@ static void take_answers(struct kl_rounds *r, uint64_t from, const Kluis__Peer__
     }
     for (size_t i = 0; i < m->n_groups; i++) {
         if (m->groups[i] < KL_GROUPS_MAX && r->groups[m->groups[i]] != NULL) {
-            is_useful &=
-                note_answer(r->groups[m->groups[i]], from,
-                            (struct kl_round_answer){round, m->terms[i], m->metadata_index});
+            is_useful &= note_answer(
+                r->groups[m->groups[i]], from,
+                (struct kl_round_answer){round, m->terms[i], m->metadata_index, m->calendar_ms});
         }
     }
     rank(r, from, round, is_useful);

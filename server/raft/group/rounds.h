@@ -17,6 +17,9 @@
  * then includes a node that has the next change, which this replica has not applied. If no majority
  * answers, or its logs are ahead, the replica waits for the read index of its leader instead.
  *
+ * The time. A paused node would also accept tokens and keys that expired during the pause. Each
+ * answer therefore carries its sender's calendar time, which follows the majority of the clocks.
+ *
  * A node has one struct kl_rounds, and gives it to its groups in kl_group_options. Calls wait with
  * kl_group_confirm(). All functions are thread-safe.
  */
@@ -39,6 +42,8 @@ struct kl_rounds_options {
     /* Returns true if the replica of a node, which may be this one, can vouch for a term of the
      * group. A replica that has forgotten its votes cannot. If NULL, all replicas can. */
     bool (*vouches)(void *ctx, uint64_t node_id, uint16_t group, uint64_t term);
+    /* Returns this node's calendar time for its answers, or 0 if it is unsure. It may be NULL. */
+    uint64_t (*calendar_ms)(void *ctx);
 };
 KL_MUST_USE enum kl_status kl_rounds_new(const struct kl_rounds_options *options,
                                          struct kl_rounds **out);
@@ -48,6 +53,9 @@ void kl_rounds_free(struct kl_rounds *rounds);
 /* Handles a packed kluis.peer.Round from an authenticated node. It may send an answer or complete
  * waiting calls, and never blocks. */
 void kl_rounds_receive(struct kl_rounds *rounds, uint64_t from_node, struct kl_bytes packed);
+
+/* Returns the result of kl_rounds_options.calendar_ms, or 0. */
+uint64_t kl_rounds_calendar_ms(const struct kl_rounds *rounds);
 
 /* Starts the round of the calls that have kl_confirm.releases, or lets it start when its time has
  * come. Call it when no more calls are queued, and at least every KL_ROUND_GAP_US. */
