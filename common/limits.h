@@ -253,7 +253,9 @@
 /* ---- Log entries and the state machine ---- */
 
 /* Maximum size of one packed state machine command. */
-#define KL_COMMAND_MAX (640u << 10)
+#define KL_COMMAND_MAX (896u << 10)
+/* Maximum size of one packed command below feature level 20. */
+#define KL_COMMAND_LEVEL_19_MAX (640u << 10)
 /* Maximum size of one packed command below feature level 11. */
 #define KL_COMMAND_LEVEL_10_MAX (512u << 10)
 /* Proposals of one event loop iteration are packed into a log entry up to this size. */

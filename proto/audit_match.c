@@ -88,7 +88,8 @@ bool kl_audit_period(const Kluis__V1__AuditRecord *r, uint64_t *from_ms, uint64_
 
 /* ---- operations ---- */
 
-/* Each row says that a search for `name` also finds `variant`, if that has the detail. */
+/* Each row says that a search for `name` also finds `variant`, if that has the detail. A value of
+ * NULL stands for any value. */
 static const struct variant {
     const char *name, *variant, *key, *value;
 } variants[] = {
@@ -112,6 +113,8 @@ static const struct variant {
     {"CertificateCreate", "InternalAct", "effect", "CertificateCreate"},
     {"BackupsRestore", "BackupsRestoreObject", NULL, NULL},
     {"VaultAccessPolicyDelete", "VaultAccessPolicySet", "removed", "true"},
+    {"VaultAccessPolicyDelete", "VaultPatch", "removed", "true"},
+    {"VaultAccessPolicySet", "VaultPatch", "assignee_id", NULL},
     {"ClusterBackupBegin", "ClusterArchiveBegin", NULL, NULL},
     {"IdentityToken", "IdentityUserToken", NULL, NULL},
     {"IdentityToken", "IdentityAuthorize", NULL, NULL},
@@ -132,17 +135,23 @@ static bool names_operation(const struct kl_audit_query *q, const char *operatio
     return q->filter.n_operations == 0;
 }
 
+static bool has_detail(const Kluis__V1__AuditRecord *r, const struct variant *v)
+{
+    char text[KL_AUDIT_DETAIL_SIZE];
+
+    (void)kl_audit_detail_of(r, v->key, text);
+    return v->value == NULL ? text[0] != '\0' : strcasecmp(text, v->value) == 0;
+}
+
 /* Without a record, every condition on its details counts as met. */
 static bool selects_operation(const struct kl_audit_query *q, const Kluis__V1__AuditRecord *r,
                               const char *operation)
 {
     bool selected = names_operation(q, operation);
-    char text[KL_AUDIT_DETAIL_SIZE];
 
     for (const struct variant *v = variants; !selected && v < variants + COUNT(variants); v++) {
         selected = strcmp(v->variant, operation) == 0 && names_operation(q, v->name) &&
-                   (r == NULL || v->key == NULL ||
-                    strcasecmp(kl_audit_detail_of(r, v->key, text), v->value) == 0);
+                   (r == NULL || v->key == NULL || has_detail(r, v));
     }
     return selected;
 }

@@ -148,6 +148,7 @@ static const struct newer {
     {&kluis__store__vault_record__descriptor, 640 /* revision */, KL_LEVEL_20},
     {&kluis__store__vault_record__descriptor, 641 /* restore_source */, KL_LEVEL_20},
     {&kluis__log__vault_update__descriptor, 640 /* if_match */, KL_LEVEL_20},
+    {&kluis__log__vault_update__descriptor, 660 /* policies */, KL_LEVEL_20},
     {&kluis__log__vault_delete__descriptor, 640 /* if_match */, KL_LEVEL_20},
     {&kluis__log__items_change__descriptor, 640 /* if_match */, KL_LEVEL_20},
     {&kluis__log__object_policy__descriptor, 640 /* if_updated_ms */, KL_LEVEL_20},

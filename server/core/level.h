@@ -49,6 +49,7 @@
  *          the removed credentials and token revocations of principals
  *      19  password hashes with PBKDF2 (server/auth/credentials.c)
  *      20  the ETags of vaults and field if_match; conditions of ObjectUpdate and ObjectPolicy;
+ *          field policies of VaultUpdate, and commands of up to 896 KiB;
  *          vaults that a restore creates, and the narrowed access of VaultSwap; signing requests in
  *          VaultStage; removed signing requests stay recoverable (apply/pending.h); fields
  *          key_fingerprint of ObjectSet, same_key_events of ItemsChange and audit of Command;

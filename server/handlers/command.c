@@ -59,6 +59,9 @@ enum kl_status kl_plan_propose(struct kl_call *call, Kluis__Log__Command *comman
     if (st == KL_OK && guarded && level >= KL_LEVEL_12) {
         st = kl_guard_attach(call, &next);
     }
+    if (st == KL_OK && next.command.len > KL_COMMAND_LEVEL_19_MAX) {
+        st = kl_call_needs_level(call, KL_LEVEL_20);
+    }
     if (st != KL_OK) {
         kl_buf_wipe(&next.command);
         return st;

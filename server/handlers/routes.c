@@ -29,6 +29,10 @@ static const enum kl_permission restore_besides[] = {
     KL_PERMISSION_KEY_RESTORE, KL_PERMISSION_CERTIFICATE_RESTORE, KL_PERMISSION_VAULT_SET_POLICY,
     KL_PERMISSION_NONE};
 
+/* An update that replaces the access policies needs their permission too. */
+static const enum kl_permission policy_besides[] = {KL_PERMISSION_VAULT_SET_POLICY,
+                                                    KL_PERMISSION_NONE};
+
 /* Revoking backups affects the whole subscription, so it also needs the permission to purge
  * vaults. */
 static const enum kl_permission revoke_besides[] = {KL_PERMISSION_VAULT_PURGE, KL_PERMISSION_NONE};

@@ -233,11 +233,7 @@ static void describe(struct kl_work *w, struct kl_record_writer *out)
                               "serial version ca certificate_subject dns_names", false);
     }
     kl_details_of_request(out, call->request, call->route->audited_request, vault[0] != '\0');
-    /* The record of AccessPolicies/Delete already says this. */
-    for (size_t i = 0;
-         out->record.long_term && call->route->method == KL_RPC(AccessPolicies, Set) &&
-         i < call->removed_policies_n;
-         i++) {
+    for (size_t i = 0; out->record.long_term && i < call->removed_policies_n; i++) {
         kl_details_next_line(out);
         kl_details_add(out, "assignee_id", call->removed_policies[i]);
         kl_details_add(out, "removed", "true");

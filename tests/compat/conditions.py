@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from releases import LAST, Release
 from client.test_forwarding import Hidden
-from three_nodes import NODES, until
+from three_nodes import NODES, SUBSCRIPTION, until
 
 COUNTER = "--vault-name app --name counter"
 WRITERS, INCREMENTS = 4, 10
@@ -61,6 +61,28 @@ def check_failover(cluster, first):
         assert put(cluster, n, "If-None-Match", "*") == 412
 
 
+def check_vault_put(cluster):
+    """Below level 20 a PUT is two writes. If its policies are refused, the old ones gain nothing."""
+    def put_vault(default_action, roles, permissions):
+        properties = {"networkAcls": {"defaultAction": default_action}, "enableRbacAuthorization": roles,
+                      "accessPolicies": [{"objectId": SUBSCRIPTION, "permissions": {"secrets": permissions}}]}
+        return arm.send("PUT", path, {"location": "west", "properties": properties})[0]
+
+    def state():
+        now = arm.ask("GET", path)["properties"]
+        return (now["networkAcls"]["defaultAction"], now["enableRbacAuthorization"],
+                now["accessPolicies"][0]["permissions"]["secrets"])
+
+    arm = cluster.management(1)
+    for leader in 1, 3:  # Node 3 runs the last release.
+        cluster.lead(leader)
+        path = cluster.kluis(f"vault create --name led-by-{leader}")["id"]
+        for wanted in ("Allow", True, ["get"]), ("Deny", False, ["list"]):
+            assert put_vault(*wanted) == 200 and state() == wanted
+            assert put_vault("Allow", False, ["get"] * 65) == 400 and state() == wanted
+        assert put_vault("Allow", False, ["set"]) == 200 and state() == ("Allow", False, ["set"])
+
+
 def main():
     old = Release(LAST)
     with Hidden(*sys.argv[1:3]) as cluster:
@@ -71,6 +93,7 @@ def main():
         cluster.kluisd_path = current
         upgrade(cluster, 1)
         upgrade(cluster, 2)
+        check_vault_put(cluster)
         check_failover(cluster, first)
 
 

@@ -115,6 +115,13 @@ static void pass_audit(const Kluis__Log__Command *cmd, const struct kl_outcome *
     }
 }
 
+/* Returns true if the command can hold all access policies of its vault, which exceed a record. */
+static bool may_carry_policies(const Kluis__Log__Command *cmd, uint32_t level)
+{
+    return level >= KL_LEVEL_20 && (cmd->op_case == KLUIS__LOG__COMMAND__OP_VAULT_SWAP ||
+                                    cmd->op_case == KLUIS__LOG__COMMAND__OP_VAULT_UPDATE);
+}
+
 /* Runs the checks that all commands share, then the command's own function. `needs` is the feature
  * level that the command requires, or the log's level if that is higher. */
 static enum kl_status dispatch(struct kl_txn *txn, const Kluis__Log__Command *cmd, size_t len,
@@ -136,9 +143,7 @@ static enum kl_status dispatch(struct kl_txn *txn, const Kluis__Log__Command *cm
     if (needs > level && cmd->op_case != KLUIS__LOG__COMMAND__OP_LEVEL_RAISE) {
         return kl_refuse(out, KL_UNIMPLEMENTED, NULL);
     }
-    /* From level 20 on, a swap can carry all access policies of its vault. */
-    if (len > row->command_max + audit_size(cmd) &&
-        (cmd->op_case != KLUIS__LOG__COMMAND__OP_VAULT_SWAP || level < KL_LEVEL_20)) {
+    if (len > row->command_max + audit_size(cmd) && !may_carry_policies(cmd, level)) {
         return kl_refuse(out, KL_INVALID_ARGUMENT, NULL);
     }
     if (row->needs_group) {
@@ -184,7 +189,6 @@ static enum kl_status pack_outcome(struct kl_txn *txn, const struct kl_outcome *
         r.vault = &vault;
     }
     r.count = out->count;
-    r.etag = out->etag == NULL ? r.etag : out->etag;
     r.move = (Kluis__Log__MoveState *)(uintptr_t)out->move;
     packed->len = kluis__log__command_result__get_packed_size(&r);
     p = kl_arena_alloc(&txn->arena, packed->len + 1);
@@ -203,6 +207,16 @@ static enum kl_status refused(struct kl_txn *txn, enum kl_status status, struct 
     return pack_outcome(txn, &out, result);
 }
 
+/* Returns the size limit of all commands. From feature level 11 on, one command can replace all
+ * access policies of a vault, and from level 20 on also its tags and firewall. */
+static size_t command_max(uint32_t level)
+{
+    if (level < KL_LEVEL_11) {
+        return KL_COMMAND_LEVEL_10_MAX;
+    }
+    return level < KL_LEVEL_20 ? KL_COMMAND_LEVEL_19_MAX : KL_COMMAND_MAX;
+}
+
 /* Applies one packed command and returns its packed result in arena memory. */
 static enum kl_status apply_command(struct kl_txn *txn, struct kl_bytes bytes,
                                     const struct kl_results *results, struct kl_bytes *result)
@@ -216,9 +230,7 @@ static enum kl_status apply_command(struct kl_txn *txn, struct kl_bytes bytes,
     if (st != KL_OK) {
         return st;
     }
-    /* Feature level 11 raises the size limit, so that one command can replace all access policies
-     * of a vault. */
-    if (bytes.len <= (level < KL_LEVEL_11 ? KL_COMMAND_LEVEL_10_MAX : KL_COMMAND_MAX)) {
+    if (bytes.len <= command_max(level)) {
         cmd = kluis__log__command__unpack(&txn->arena.allocator, bytes.len, bytes.ptr);
     }
     if (cmd == NULL) {

@@ -27,7 +27,6 @@ struct kl_outcome {
     uint32_t count;
     uint64_t purged; /* A PurgeDue sets bit i if it purges item i. The result does not have it. */
     const Kluis__Log__MoveState *move;
-    char *etag;
 };
 
 /* Records a refusal in *out. Always returns KL_OK, because a refusal is not a fault. */
@@ -43,6 +42,10 @@ static inline enum kl_status kl_refuse(struct kl_outcome *out, enum kl_status st
 KL_MUST_USE enum kl_status kl_vault_check_etag(struct kl_txn *txn,
                                                const Kluis__Store__VaultRecord *vault,
                                                const char *if_match, struct kl_outcome *out);
+
+/* Applies all changes of items, or writes nothing and reports a refusal in out->status. */
+KL_MUST_USE enum kl_status kl_change_items(struct kl_txn *txn, const Kluis__Log__ItemsChange *op,
+                                           struct kl_outcome *out);
 
 typedef enum kl_status (*kl_apply_fn)(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                       struct kl_outcome *out);

@@ -234,10 +234,9 @@ static void note_revocation(struct kl_txn *txn, struct kl_bytes vault_id,
     kl_event_note(txn, event->type, vault_id, event->kind, event->name, &version);
 }
 
-enum kl_status kl_apply_items_change(struct kl_txn *txn, const Kluis__Log__Command *cmd,
-                                     struct kl_outcome *out)
+enum kl_status kl_change_items(struct kl_txn *txn, const Kluis__Log__ItemsChange *op,
+                               struct kl_outcome *out)
 {
-    const Kluis__Log__ItemsChange *op = cmd->items_change;
     const bool metadata = op->vault[0] == 0;
     const struct kl_bytes owner = metadata ? kl_metadata_id() : kl_pb_bytes(op->vault_id);
     bool access_changed = false;
@@ -284,4 +283,10 @@ enum kl_status kl_apply_items_change(struct kl_txn *txn, const Kluis__Log__Comma
     }
     out->count = (uint32_t)op->n_changes;
     return KL_OK;
+}
+
+enum kl_status kl_apply_items_change(struct kl_txn *txn, const Kluis__Log__Command *cmd,
+                                     struct kl_outcome *out)
+{
+    return kl_change_items(txn, cmd->items_change, out);
 }

@@ -83,40 +83,22 @@ enum kl_status kl_apply_vault_create(struct kl_txn *txn, const Kluis__Log__Comma
     return KL_OK;
 }
 
-/* Sets *out to the vault's ETag, in the transaction's arena. */
-static enum kl_status etag_of(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault,
-                              char **out)
-{
-    Kluis__Store__ItemRecord *policies = NULL;
-    char *etag = kl_arena_alloc(&txn->arena, KL_VAULT_ETAG_LEN + 1);
-    const enum kl_status st =
-        kl_txn_load(txn, kl_key_item(kl_pb_bytes(vault->vault_id), KL_ITEM_POLICIES, ""),
-                    &kluis__store__item_record__descriptor, &policies);
-
-    if (st != KL_OK && st != KL_NOT_FOUND) {
-        return st;
-    }
-    if (etag == NULL) {
-        return KL_NO_MEMORY;
-    }
-    kl_vault_etag(vault, policies, etag);
-    *out = etag;
-    return KL_OK;
-}
-
 enum kl_status kl_vault_check_etag(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault,
                                    const char *if_match, struct kl_outcome *out)
 {
-    char *etag = NULL;
+    Kluis__Store__ItemRecord *policies = NULL;
+    char etag[KL_VAULT_ETAG_LEN + 1];
     enum kl_status st;
 
     if (if_match[0] == '\0') {
         return KL_OK;
     }
-    st = etag_of(txn, vault, &etag);
-    if (st != KL_OK) {
+    st = kl_txn_load(txn, kl_key_item(kl_pb_bytes(vault->vault_id), KL_ITEM_POLICIES, ""),
+                     &kluis__store__item_record__descriptor, &policies);
+    if (st != KL_OK && st != KL_NOT_FOUND) {
         return st;
     }
+    kl_vault_etag(vault, policies, etag);
     return strcmp(etag, if_match) == 0 ? KL_OK : kl_refuse(out, KL_CONDITION_FAILED, "if_match");
 }
 
@@ -183,6 +165,15 @@ static void merge_update(struct kl_txn *txn, const Kluis__Log__VaultUpdate *op,
     vault->revision += kl_log_level(txn) >= KL_LEVEL_20;
 }
 
+/* Applies the policy changes of an update, which must have been planned for this vault. */
+static enum kl_status change_policies(struct kl_txn *txn, const Kluis__Log__ItemsChange *op,
+                                      const Kluis__Store__VaultRecord *vault,
+                                      struct kl_outcome *out)
+{
+    return kl_pb_eq(op->vault_id, vault->vault_id) ? kl_change_items(txn, op, out)
+                                                   : kl_refuse(out, KL_VAULT_NOT_FOUND, NULL);
+}
+
 enum kl_status kl_apply_vault_update(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                      struct kl_outcome *out)
 {
@@ -213,6 +204,11 @@ enum kl_status kl_apply_vault_update(struct kl_txn *txn, const Kluis__Log__Comma
     if (protobuf_c_message_get_packed_size(&vault->base) > KL_RECORD_MAX) {
         return kl_refuse(out, KL_TOO_LARGE, NULL);
     }
+    /* This is the last step that can refuse the command, and the first that writes. */
+    st = op->policies == NULL ? KL_OK : change_policies(txn, op->policies, vault, out);
+    if (st != KL_OK || out->status != KL_OK) {
+        return st;
+    }
     if (op->set_backup) {
         vault->backup = op->backup;
         st = kl_backup_plan(txn, vault, 0);
@@ -225,7 +221,7 @@ enum kl_status kl_apply_vault_update(struct kl_txn *txn, const Kluis__Log__Comma
         kl_event_note(txn, KL_EVENT_POLICY, kl_pb_bytes(vault->vault_id), KL_KIND_VAULT, "", NULL);
     }
     out->vault = vault;
-    return op->if_match[0] == '\0' ? KL_OK : etag_of(txn, vault, &out->etag);
+    return KL_OK;
 }
 
 static struct kl_key vault_purge_key(const Kluis__Store__VaultRecord *vault)

@@ -18,10 +18,10 @@
 #include <assert.h>
 
 enum {
-    BATCH_BYTES = 384 << 10,                       /* a batch ends once it has this size */
-    BATCH_BYTES_MAX = KL_COMMAND_MAX - (8u << 10), /* it never exceeds this size */
-    RECORD_BYTES = 16,                             /* the most that encoding adds to a record */
-    COMPARE_BYTES = 2 << 20,                       /* a digest ends once it covers this size */
+    BATCH_BYTES = 384 << 10,                                /* a batch ends once it has this size */
+    BATCH_BYTES_MAX = KL_COMMAND_LEVEL_19_MAX - (8u << 10), /* it never exceeds this size */
+    RECORD_BYTES = 16,       /* the most that encoding adds to a record */
+    COMPARE_BYTES = 2 << 20, /* a digest ends once it covers this size */
 };
 
 static const struct kl_move_kind *kind_of(struct kl_bytes key)

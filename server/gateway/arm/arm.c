@@ -36,6 +36,10 @@ static void number_write(struct kl_exchange *x, const struct kl_method *method)
     if (!kl_method_writes(method)) {
         return;
     }
+    /* Which variant of an update is needed also depends on the state. */
+    if (method->request == KL_RPC(Vaults, Update)->request) {
+        method = KL_RPC(Vaults, Update);
+    }
     while (w != NULL && w->method != method) {
         w = w->next;
     }

@@ -626,22 +626,14 @@ static bool has_etag(const struct wanted *w)
     return w->condition.etag != NULL && w->condition.etag[0] != '\0';
 }
 
-/* Returns true if the request turns RBAC off and has access policies. The switch must then be the
- * last write, or it would put the replaced policies into effect. */
-static bool switches_last(const struct wanted *w)
-{
-    return w->has_policies && w->has_role_based && !w->role_based && w->now != NULL &&
-           w->now->role_based;
-}
-
-static struct kl_arm_heard update(struct kl_exchange *x, const struct wanted *w,
-                                  bool policies_follow, const Kluis__V1__Vault **out)
+static struct kl_arm_heard update(struct kl_exchange *x, const struct wanted *w, bool with_policies,
+                                  const Kluis__V1__Vault **out)
 {
     Kluis__V1__VaultUpdateRequest r = KLUIS__V1__VAULT_UPDATE_REQUEST__INIT;
+    const struct kl_method *method;
     struct kl_arm_heard heard;
 
     r.name = w->now->name;
-    r.policies_follow = policies_follow;
     if (has_etag(w)) {
         r.if_match = w->condition.etag;
     } else if (w->merges) {
@@ -654,27 +646,27 @@ static struct kl_arm_heard update(struct kl_exchange *x, const struct wanted *w,
     r.n_written = w->has_written ? w->n_written : 0;
     r.written = w->written;
     r.enable_purge_protection = w->purge_protection;
-    r.switch_follows = switches_last(w);
-    r.set_role_based = w->has_role_based && !r.switch_follows;
+    r.set_role_based = w->has_role_based;
     r.role_based = w->has_role_based && w->role_based;
     r.firewall = kl_arm_firewall_needed(w->firewall, w->now) ? w->firewall : NULL;
-    heard = kl_arm_call(
-        x, r.firewall == NULL ? KL_RPC(Vaults, Update) : KL_RPC(Vaults, UpdateWithFirewall),
-        &r.base);
+    method = r.firewall == NULL ? KL_RPC(Vaults, Update) : KL_RPC(Vaults, UpdateWithFirewall);
+    if (with_policies) {
+        method = KL_RPC(Vaults, UpdateWithPolicies);
+        r.n_policies = w->n_policies;
+        r.policies = w->policies;
+    }
+    heard = kl_arm_call(x, method, &r.base);
     *out = heard.response == NULL ? NULL
                                   : ((const Kluis__V1__VaultUpdateResponse *)heard.response)->vault;
     return heard;
 }
 
-/* Replaces all of the vault's access policies with those in the request. A conditional request
- * continues with the ETag of `vault`, which its first write returned. */
-static struct kl_arm_heard set_policies(struct kl_exchange *x, const struct wanted *w,
-                                        const Kluis__V1__Vault *vault)
+/* Replaces all of the vault's access policies with those in the request. */
+static struct kl_arm_heard set_policies(struct kl_exchange *x, const struct wanted *w)
 {
     Kluis__V1__AccessPolicySetRequest r = KLUIS__V1__ACCESS_POLICY_SET_REQUEST__INIT;
 
     r.vault = kl_data_arg(x, 2);
-    r.if_match = has_etag(w) ? vault->etag : r.if_match;
     r.replace = true;
     r.as_written = true;
     r.n_policies = w->n_policies;
@@ -695,14 +687,40 @@ static bool has_same_policies(struct kl_exchange *x, const struct wanted *w)
     return same;
 }
 
+/* Returns true if the update could put the vault's present policies into effect, or let their
+ * principals in from more addresses. */
+static bool may_expose_policies(const struct wanted *w)
+{
+    const bool role_based = w->has_role_based ? w->role_based : w->now->role_based;
+
+    return !role_based && (w->now->role_based || w->now->firewall != NULL);
+}
+
+/* Writes the vault and its access policies. That takes two writes for a new vault, and below feature
+ * level 20, where a vault has no ETag. Between them, no replaced policy grants more than before. */
+static struct kl_arm_heard write_vault(struct kl_exchange *x, const struct wanted *w,
+                                       const Kluis__V1__Vault **out)
+{
+    const bool with_policies = w->has_policies && !has_same_policies(x, w);
+    struct kl_arm_heard heard;
+
+    if (w->now != NULL && (!with_policies || w->now->etag[0] != '\0')) {
+        return update(x, w, with_policies, out);
+    }
+    if (w->now != NULL && may_expose_policies(w)) {
+        heard = set_policies(x, w);
+        return heard.status == KL_OK ? update(x, w, false, out) : heard;
+    }
+    heard = w->now == NULL ? create(x, w, out) : update(x, w, false, out);
+    return heard.status == KL_OK && with_policies ? set_policies(x, w) : heard;
+}
+
 /* Writes the vault and answers. Returns false, without an answer, if the values that the request
  * copied from w->now are outdated. */
 static bool apply(struct kl_exchange *x, const struct wanted *w)
 {
     const Kluis__V1__Vault *vault = NULL;
-    const bool policies_follow = w->has_policies && !has_same_policies(x, w);
-    struct kl_arm_heard heard =
-        w->now == NULL ? create(x, w, &vault) : update(x, w, policies_follow, &vault);
+    const struct kl_arm_heard heard = write_vault(x, w, &vault);
 
     if (heard.status == KL_CONDITION_FAILED && !has_etag(w)) {
         return false;
@@ -713,20 +731,6 @@ static bool apply(struct kl_exchange *x, const struct wanted *w)
     }
     if (heard.status != KL_OK) {
         create_failed(x, &heard);
-        return true;
-    }
-    if (policies_follow) {
-        heard = set_policies(x, w, vault);
-    }
-    if (heard.status == KL_OK && switches_last(w)) {
-        heard = update(x, &(struct wanted){.now = vault, .has_role_based = true}, false, &vault);
-    }
-    if (heard.status == KL_CONDITION_FAILED) {
-        kl_arm_condition_failed(x, "The vault changed during this request. Its access policies "
-                                   "were not written, but the other properties were. Read the "
-                                   "vault again and repeat the change.");
-    } else if (heard.status != KL_OK) {
-        kl_arm_failed(x, &heard);
     } else {
         answer_vault(x, vault, "");
     }

@@ -3,6 +3,8 @@
  * loads only one policy and concurrent changes for different principals both succeed. Every change
  * also rewrites one shared record, whose id is the revision of the whole list.
  */
+#include "server/handlers/access/access_policies.h"
+
 #include "server/core/level.h"
 #include "server/handlers/access/principals.h"
 #include "server/handlers/items.h"
@@ -149,6 +151,7 @@ struct policy_update {
     struct kl_changes *changes;
     struct kl_bytes vault_id;
     const Kluis__V1__AccessPolicySetRequest *req;
+    Kluis__V1__AccessPolicySetResponse *response;
     size_t policies_n; /* number of policies that the vault will have after the change */
     /* true from feature level 12 on, which stores the order, storage permissions and empty
      * policies */
@@ -276,7 +279,7 @@ static void draft_rest(struct policy_update *s, const Kluis__Item__AccessPolicy 
 static enum kl_status set_one(struct policy_update *s, const Kluis__V1__AccessPolicy *wanted)
 {
     static const Kluis__Item__AccessPolicy none = KLUIS__ITEM__ACCESS_POLICY__INIT;
-    Kluis__V1__AccessPolicySetResponse *r = kl_response(s->call);
+    Kluis__V1__AccessPolicySetResponse *r = s->response;
     struct draft d = {.policy = KLUIS__ITEM__ACCESS_POLICY__INIT};
     Kluis__Store__ItemRecord *record = NULL;
     Kluis__Item__AccessPolicy *old = NULL;
@@ -342,16 +345,32 @@ static enum kl_status set_revision(struct policy_update *s, char **revision)
     return KL_OK;
 }
 
-/* Plans the change of the policies. No propagation barrier is needed, because the vault's leader
- * checks every request against the policies in its own log. */
-static enum kl_status plan_set(struct kl_call *call, const Kluis__V1__AccessPolicySetRequest *req,
-                               struct kl_plan *plan)
+static enum kl_status check_list(struct kl_call *call, const Kluis__V1__AccessPolicySetRequest *req)
 {
-    struct policy_update s = {.call = call, .req = req};
-    Kluis__V1__AccessPolicySetResponse *r = kl_response(call);
+    if (req->n_policies > KL_ACCESS_POLICIES_MAX || (req->n_policies == 0 && !req->replace)) {
+        return kl_call_field(
+            call, KL_INVALID_ARGUMENT, "policies",
+            "a request must have 1 to 1024 policies; an empty list is allowed only with replace");
+    }
+    for (size_t i = 0; i < req->n_policies; i++) {
+        for (size_t k = 0; k < i; k++) {
+            if (strcasecmp(req->policies[i]->principal_id, req->policies[k]->principal_id) == 0) {
+                return kl_call_field(call, KL_INVALID_ARGUMENT, "policies.principal_id",
+                                     "each principal may occur only once in a request");
+            }
+        }
+    }
+    return KL_OK;
+}
+
+/* Adds the changes that the request asks for to `changes`, and describes their result in *r. */
+static enum kl_status collect(struct kl_call *call, const Kluis__V1__AccessPolicySetRequest *req,
+                              struct kl_changes *changes, Kluis__V1__AccessPolicySetResponse *r)
+{
+    struct policy_update s = {.call = call, .changes = changes, .req = req, .response = r};
     Kluis__Store__VaultRecord *vault = NULL;
     uint32_t level = KL_LEVEL_1;
-    enum kl_status st = r == NULL ? KL_NO_MEMORY : kl_call_changes(call, &s.changes);
+    enum kl_status st = check_list(call, req);
 
     st = st == KL_OK ? kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault) : st;
     st = st == KL_OK ? kl_call_level(call, &level) : st;
@@ -375,28 +394,44 @@ static enum kl_status plan_set(struct kl_call *call, const Kluis__V1__AccessPoli
         st = kl_call_field(call, KL_INVALID_ARGUMENT, "policies",
                            "a vault can have at most 1024 access policies");
     }
-    st = st == KL_OK ? set_revision(&s, &r->revision) : st;
-    return st == KL_OK ? kl_propose_changes(call, s.changes, false, kl_item_done, plan) : st;
+    return st == KL_OK ? set_revision(&s, &r->revision) : st;
 }
 
+/* Plans the change of the policies. No propagation barrier is needed, because the vault's leader
+ * checks every request against the policies in its own log. */
 enum kl_status kl_plan_access_policy_set(struct kl_call *call, struct kl_plan *plan)
 {
-    const Kluis__V1__AccessPolicySetRequest *req = (const void *)call->request;
+    Kluis__V1__AccessPolicySetResponse *r = kl_response(call);
+    struct kl_changes *changes = NULL;
+    enum kl_status st = r == NULL ? KL_NO_MEMORY : kl_call_changes(call, &changes);
 
-    if (req->n_policies > KL_ACCESS_POLICIES_MAX || (req->n_policies == 0 && !req->replace)) {
-        return kl_call_field(
-            call, KL_INVALID_ARGUMENT, "policies",
-            "a request must have 1 to 1024 policies; an empty list is allowed only with replace");
+    st = st == KL_OK ? collect(call, (const void *)call->request, changes, r) : st;
+    return st == KL_OK ? kl_propose_changes(call, changes, false, kl_item_done, plan) : st;
+}
+
+enum kl_status kl_policies_of_update(struct kl_call *call, Kluis__Log__VaultUpdate *update)
+{
+    const Kluis__V1__VaultUpdateRequest *req = (const void *)call->request;
+    Kluis__V1__AccessPolicySetRequest set = KLUIS__V1__ACCESS_POLICY_SET_REQUEST__INIT;
+    Kluis__V1__AccessPolicySetResponse unused = KLUIS__V1__ACCESS_POLICY_SET_RESPONSE__INIT;
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    struct kl_changes *changes = NULL;
+    enum kl_status st;
+
+    if (call->route->method != KL_RPC(Vaults, UpdateWithPolicies)) {
+        return req->n_policies == 0 ? KL_OK
+                                    : kl_call_field(call, KL_INVALID_ARGUMENT, "policies",
+                                                    "this field requires UpdateWithPolicies");
     }
-    for (size_t i = 0; i < req->n_policies; i++) {
-        for (size_t k = 0; k < i; k++) {
-            if (strcasecmp(req->policies[i]->principal_id, req->policies[k]->principal_id) == 0) {
-                return kl_call_field(call, KL_INVALID_ARGUMENT, "policies.principal_id",
-                                     "each principal may occur only once in a request");
-            }
-        }
-    }
-    return plan_set(call, req, plan);
+    set.vault = req->name;
+    set.replace = set.as_written = true;
+    set.n_policies = req->n_policies;
+    set.policies = req->policies;
+    st = kl_call_changes(call, &changes);
+    st = st == KL_OK ? collect(call, &set, changes, &unused) : st;
+    st = st == KL_OK ? kl_changes_command(changes, &command) : st;
+    update->policies = command.items_change;
+    return st;
 }
 
 /* Deletes a principal's access policy. Unlike setting a policy without permissions, this fails if

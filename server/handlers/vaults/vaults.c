@@ -4,6 +4,7 @@
  */
 #include "server/core/move/departed.h"
 #include "server/core/records/conditions.h"
+#include "server/handlers/access/access_policies.h"
 #include "server/handlers/backup/backups.h"
 #include "server/handlers/page.h"
 #include "server/handlers/parts.h"
@@ -354,12 +355,13 @@ static enum kl_status changed(struct kl_call *call, enum kl_status status, struc
     Kluis__Log__CommandResult *result = NULL;
     enum kl_status st = kl_result_open(call, status, packed, &result);
 
+    if (st == KL_CHANGED) { /* An access policy has changed since the update was planned. */
+        plan->step = KL_STEP_AGAIN;
+        return KL_OK;
+    }
     plan->step = KL_STEP_REPLY;
     if (st == KL_OK) {
         st = result->vault == NULL ? KL_INTERNAL : respond_vault(call, result->vault);
-    }
-    if (st == KL_OK) {
-        ((Kluis__V1__VaultUpdateResponse *)call->response)->vault->etag = result->etag;
     }
     if (st == KL_INVALID_ARGUMENT && strcmp(call->field, "ip_rules") == 0) {
         st = kl_call_field(call, st, "ip_rules", KL_IP_RULES_LIMIT);
@@ -398,10 +400,8 @@ enum kl_permission kl_also_of_vault_update(const struct kl_call *call,
 {
     const Kluis__V1__VaultUpdateRequest *req = (const void *)call->request;
 
-    if (req->switch_follows || (req->set_role_based && req->role_based != vault->role_based)) {
-        return KL_PERMISSION_ROLE_ASSIGN;
-    }
-    return req->policies_follow ? KL_PERMISSION_VAULT_SET_POLICY : KL_PERMISSION_NONE;
+    return req->set_role_based && req->role_based != vault->role_based ? KL_PERMISSION_ROLE_ASSIGN
+                                                                       : KL_PERMISSION_NONE;
 }
 
 /* Sets *yes if the update switches the vault between RBAC and access policies. An update that
@@ -415,7 +415,7 @@ static enum kl_status changes_model(struct kl_call *call, const Kluis__V1__Vault
         kl_core_vault(&call->read->view, call->arena, req->name, KL_WANT_ANY, &vault);
 
     *yes = req->set_role_based &&
-           (vault == NULL || kl_also_of_vault_update(call, vault) == KL_PERMISSION_ROLE_ASSIGN);
+           (vault == NULL || kl_also_of_vault_update(call, vault) != KL_PERMISSION_NONE);
     /* A missing vault is no error here, because the call may be a retry. */
     return st == KL_VAULT_NOT_FOUND ? KL_OK : st;
 }
@@ -508,6 +508,7 @@ enum kl_status kl_plan_vault_update(struct kl_call *call, struct kl_plan *plan)
     }
     st = st == KL_OK ? add_written(call, &update, &author, &written) : st;
     st = st == KL_OK ? kl_firewall_of_update(call, &update) : st;
+    st = st == KL_OK ? kl_policies_of_update(call, &update) : st;
     if (st != KL_OK) {
         return st;
     }

@@ -142,7 +142,8 @@ enum kl_status kl_wire_check(const ProtobufCMessageDescriptor *descriptor, struc
  */
 static size_t budget_of(const ProtobufCMessageDescriptor *descriptor, size_t len)
 {
-    const bool words = descriptor == &kluis__v1__access_policy_set_request__descriptor;
+    const bool words = descriptor == &kluis__v1__access_policy_set_request__descriptor ||
+                       descriptor == &kluis__v1__vault_update_request__descriptor;
 
     return (words ? 16 : 2) * len + KL_UNPACK_EXTRA;
 }

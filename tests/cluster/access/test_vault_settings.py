@@ -1,6 +1,9 @@
 """test_vault_settings.py KLUISD KLUIS: checks that no restore or outdated write gives back withdrawn access."""
 import json
+import os
 import sys
+import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlencode
@@ -169,6 +172,45 @@ def an_outdated_etag_fails(c):
     assert write("DELETE", "", None, If_Match=old) == 412
 
 
+def a_put_is_one_write(c):
+    def put(default_action, policies, **headers):
+        properties = {"networkAcls": {"defaultAction": default_action}, "accessPolicies": policies}
+        return send(c.management(1), "PUT", f"{VAULTS}/whole", {"location": "west", "properties": properties}, **headers)
+
+    def tag():
+        https = c.management(2)
+        while not done.wait(0.02):
+            https.ask("PATCH", f"{VAULTS}/whole", {"tags": {"t": str(time.time())}})
+
+    old = [{"objectId": GONE, "permissions": {"secrets": ["get"]}}]
+    before, after = ({GONE: ["get"]}, "Deny", []), ({}, "Allow", [])
+    assert put("Deny", old) == 200
+    # Only the leader finds this list too long.
+    assert put("Allow", [{"objectId": SAME, "permissions": {"secrets": ["get"] * 65}}]) == 400
+    assert access(c, "whole") == before
+
+    done = threading.Event()
+    with ThreadPoolExecutor(1) as pool:
+        tagger = pool.submit(tag)
+        try:
+            for _ in range(30):
+                assert put("Deny", old) == 200
+                status = put("Allow", [], If_Match=etag_of(c, "whole"))
+                assert (status, access(c, "whole")) in ((412, before), (200, after))
+        finally:
+            done.set()
+        tagger.result()
+
+    # Unconditional requests that replace the same policy all succeed.
+    with ThreadPoolExecutor(6) as pool:
+        lists = [[{"objectId": GONE, "permissions": {"secrets": ["get"] * n}}] for n in range(1, 7)]
+        assert list(pool.map(lambda policies: put("Deny", policies), lists)) == [200] * 6
+
+    reply = c.call_node(1, "Vaults/Update", {"name": "whole", "policies": [{"principal_id": SAME}]},
+                        request_id=os.urandom(16))
+    assert "UpdateWithPolicies" in str(reply), reply
+
+
 def log_in_writer(c, name, *more_actions):
     """Returns the authorization of a new principal that may write vaults, but not their access policies."""
     writer = c.kluis(f"principal create --name {name}")
@@ -213,6 +255,9 @@ def leaving_rbac_revives_no_replaced_policy(c):
     policy = {"objectId": SAME, "permissions": {"secrets": ["list"]}}
     switcher = log_in_writer(c, "switcher", "Microsoft.Authorization/roleAssignments/write")
     assert patch([policy], Authorization=switcher) == 403 and uses_roles()
+    setter = log_in_writer(c, "setter", "Microsoft.KeyVault/vaults/accessPolicies/write")
+    assert patch([policy], Authorization=setter) == 403 and uses_roles()
+    assert access(c, "dormant")[0] == {GONE: ["get"]} and not c.kluis("vault show --name dormant")["tags"]
     assert patch([policy], If_Match=etag_of(c, "dormant")) == 200 and not uses_roles()
     assert access(c, "dormant")[0] == {SAME: ["list"]}
     c.kluis("vault update --name dormant --enable-rbac-authorization true")
@@ -331,7 +376,7 @@ def main():
         cluster.lead(1)
         for test in (a_restore_grants_nothing_that_was_withdrawn, a_withdrawal_during_a_restore_counts,
                      a_copy_is_as_strict_as_its_original, a_lost_original_may_have_been_stricter,
-                     an_outdated_etag_fails, concurrent_patches_all_stay, outdated_previous_values_fail,
+                     an_outdated_etag_fails, a_put_is_one_write, concurrent_patches_all_stay, outdated_previous_values_fail,
                      a_new_version_replaces_only_the_settings_that_were_read, rules_restrict,
                      a_put_that_may_not_change_policies_changes_nothing, leaving_rbac_revives_no_replaced_policy):
             test(cluster)

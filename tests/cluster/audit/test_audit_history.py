@@ -66,9 +66,16 @@ def removals(c):
     vault = c.kluis("vault create --name policies")["id"]
     for name in "ann", "bob":
         c.kluis("vault set-policy --name policies --secret-permissions get --object-id", c.principal(name)["id"])
-    c.management(NODE).ask("PATCH", vault, {"properties": {"accessPolicies": []}})
+    policies = [{"objectId": c.principal(name)["id"], "permissions": {"keys": ["sign"]}} for name in ("cas", "dee")]
+    c.management(NODE).ask("PATCH", vault, {"properties": {"accessPolicies": policies}})
     for name in "ann", "bob":
         assert len(c.search(f"--principal {name} --operation VaultAccessPolicyDelete --result OK")) == 1
+    for name in "cas", "dee":
+        granted = c.search(f"--principal {name} --operation VaultAccessPolicySet --result OK")
+        assert [record["details"]["keys"] for record in granted] == ["sign"]
+        assert not c.search(f"--principal {name} --operation VaultAccessPolicyDelete")
+    c.kluis("vault update --name policies --tags a=b")
+    assert "tags" not in c.search("--vault-name policies --operation VaultAccessPolicySet")[0]["details"]
     os.mkdir("cluster")
     for _ in range(2):
         c.kluis("backup run --cluster --keep 1 -d cluster")

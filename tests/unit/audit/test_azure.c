@@ -290,6 +290,7 @@ TEST(azure, every_route_has_its_operation)
                 CHECK(!seen[k] || strcmp(method, "Keys/ImportHsm") == 0 ||
                       strcmp(method, "Secrets/SetIf") == 0 ||
                       strstr(method, "WithFirewall") != NULL ||
+                      strcmp(method, "Vaults/UpdateWithPolicies") == 0 ||
                       strcmp(method, "Vaults/CreateFromBackup") == 0);
                 seen[k] = true;
             }

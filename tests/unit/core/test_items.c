@@ -197,12 +197,12 @@ TEST(items, purges)
     world_done(&w);
 }
 
-/* A command over the size limit of level 10 is refused there, as released nodes refuse it. */
-TEST(items, large_command_needs_level_11)
+/* Checks that a command of more than `max` bytes is refused at the level, and not at the next. */
+static void check_size_limit(uint32_t level, size_t max)
 {
-    enum { VALUE_LEN = KL_COMMAND_LEVEL_10_MAX / 3 + 1 };
+    const size_t value_len = max / 3 + 1;
     static const char *const names[] = {"one", "two", "three"};
-    uint8_t *value = kl_calloc(1, VALUE_LEN);
+    uint8_t *value = kl_calloc(1, value_len);
     struct world w;
     struct changes c;
 
@@ -212,13 +212,57 @@ TEST(items, large_command_needs_level_11)
     begin(&c, "", 0);
     for (unsigned i = 0; i < 3; i++) {
         add(&c, KL_ITEM_ROLE, names[i], 10 + i, 0);
-        c.item[i].value = (ProtobufCBinaryData){VALUE_LEN, value};
+        c.item[i].value = (ProtobufCBinaryData){value_len, value};
     }
-    CHECK_EQ(world_apply(&w, level_raise(KL_LEVEL_10)), KL_OK);
+    CHECK_EQ(world_apply(&w, level_raise(level)), KL_OK);
     CHECK_EQ(world_apply(&w, &c.command), KL_INVALID_ARGUMENT);
-    CHECK_EQ(world_apply(&w, level_raise(KL_LEVEL_11)), KL_OK);
+    CHECK_EQ(world_apply(&w, level_raise(level + 1)), KL_OK);
     CHECK_EQ(world_apply(&w, &c.command), KL_OK);
     kl_free(value);
+    world_done(&w);
+}
+
+/* A command over the size limit of an earlier level is refused there, as released nodes refuse it. */
+TEST(items, large_command_needs_a_level)
+{
+    check_size_limit(KL_LEVEL_10, KL_COMMAND_LEVEL_10_MAX);
+    check_size_limit(KL_LEVEL_19, KL_COMMAND_LEVEL_19_MAX);
+}
+
+/* Switches the vault to RBAC, together with the changes. */
+static enum kl_status update_with(struct world *w, struct changes *c, const char *if_match)
+{
+    Kluis__Log__Command *update = vault_update("vault");
+
+    update->vault_update->set_role_based = update->vault_update->role_based = true;
+    update->vault_update->if_match = (char *)(uintptr_t)if_match;
+    update->vault_update->policies = &c->op;
+    return world_apply(w, update);
+}
+
+/* An update changes the vault and its policies together, or neither of them. */
+TEST(items, policies_of_an_update)
+{
+    struct world w;
+    struct changes c;
+
+    open_world(&w);
+    CHECK_EQ(world_apply(&w, vault_create("other", 3)), KL_OK);
+    begin(&c, "other", 3);
+    add(&c, KL_ITEM_POLICY, "p", 10, 0);
+    CHECK_EQ(update_with(&w, &c, ""), KL_VAULT_NOT_FOUND);
+    begin(&c, "vault", 2);
+    add(&c, KL_ITEM_POLICY, "p", 10, 0);
+    CHECK_EQ(update_with(&w, &c, "outdated"), KL_CONDITION_FAILED);
+    add(&c, KL_ITEM_POLICY, "q", 0, 5); /* there is no item 5 */
+    CHECK_EQ(update_with(&w, &c, ""), KL_CHANGED);
+    CHECK_EQ(world_apply(&w, vault_update("vault")), KL_OK);
+    CHECK(!w.result->vault->role_based);
+
+    c.op.n_changes = 1; /* This change requires that no earlier attempt has stored "p". */
+    CHECK_EQ(update_with(&w, &c, ""), KL_OK);
+    CHECK(w.result->vault->role_based);
+    CHECK_EQ(update_with(&w, &c, ""), KL_CHANGED);
     world_done(&w);
 }
 

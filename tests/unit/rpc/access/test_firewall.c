@@ -65,6 +65,7 @@ TEST(firewall, an_unknown_address_reaches_only_management)
         "Vaults/Purge AccessPolicies/List AccessPolicies/Set AccessPolicies/Delete Purges/List "
         "Backups/Restore Seal/RotateVault Seal/VaultKey Moves/Start Moves/Cancel Moves/Show "
         "Webhooks/Create Webhooks/List Webhooks/Delete Webhooks/Test AccessPolicies/Report "
+        "Vaults/UpdateWithPolicies "
         /* Revocation lists are public, because verifiers have no access to the vault. */
         "Certificates/GetCrl ";
     struct fix *f = closed_vault();

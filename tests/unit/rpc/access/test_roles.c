@@ -192,7 +192,7 @@ TEST(roles, exclusions_hold_for_every_route)
     static const char others[] =
         V1 "Vaults/Update " V1 "Principals/Update " V1 "AccessPolicies/Delete " V1
            "Vaults/UpdateWithFirewall " V1 "Contacts/Delete " V1 "Backups/DeleteRevocation " V1
-           "Principals/RemoveCredential " V1 "Webhooks/Delete ";
+           "Principals/RemoveCredential " V1 "Webhooks/Delete " V1 "Vaults/UpdateWithPolicies ";
     const struct kl_role everything = {
         .actions = all, .actions_n = 1, .data_actions = all, .data_actions_n = 1};
     struct kl_role role = everything;
