@@ -1,27 +1,18 @@
 /* Translates between a vault's ETag and the HTTP headers for conditional requests. */
 #include "server/gateway/arm/conditions.h"
 
-enum { ETAG_MAX = 128 };
+#include "server/gateway/if_match.h"
 
-/* Returns the text of one strong entity tag, with or without its quotes, or NULL. */
-static char *tag_text(struct kl_exchange *x, const char *header)
-{
-    const char *quote = header[0] == '"' ? "\"" : "";
-    const char *text = header + strlen(quote);
-    const size_t n = strcspn(text, "\", \t");
-
-    return n != 0 && n <= ETAG_MAX && strcmp(text + n, quote) == 0
-               ? kl_gate_text(x, "%.*s", (int)n, text)
-               : NULL;
-}
-
-/* Fills *out from the headers. Returns what is wrong with them, or NULL. */
-static const char *parse(struct kl_exchange *x, bool creates, struct kl_arm_condition *out)
+/* Fills *out from the headers, with an `etag` of NULL if all tags are weak. Returns what is wrong
+ * with the headers, or NULL. */
+static const char *parse(struct kl_exchange *x, const char *current, bool creates,
+                         struct kl_arm_condition *out)
 {
     const char *match[KL_HTTP_HEADERS_MAX];
     const char *none[KL_HTTP_HEADERS_MAX];
     const size_t matches = kl_http_headers(x->head, "If-Match", match);
     const size_t nones = kl_http_headers(x->head, "If-None-Match", none);
+    struct kl_if_match tags;
 
     *out = (struct kl_arm_condition){kl_arm_packed(""), matches != 0, nones != 0};
     if (matches + nones > 1) {
@@ -30,18 +21,20 @@ static const char *parse(struct kl_exchange *x, bool creates, struct kl_arm_cond
     if (nones == 1 && (!creates || strcmp(none[0], "*") != 0)) {
         return "If-None-Match must be *, and is supported only for creating a vault.";
     }
-    if (matches == 1 && strcmp(match[0], "*") != 0) {
-        out->etag = tag_text(x, match[0]);
+    if (matches == 0 || strcmp(match[0], "*") == 0) {
+        return NULL;
     }
-    return out->etag != NULL
-               ? NULL
-               : "If-Match must be * or the ETag of the vault, which has at most 128 characters.";
+    if (!kl_if_match_parse(x, match[0], current, &tags)) {
+        return "If-Match must be * or a list of ETags, which have at most 128 characters each.";
+    }
+    out->etag = tags.tag;
+    return NULL;
 }
 
 bool kl_arm_condition_read(struct kl_exchange *x, const Kluis__V1__Vault *now, bool creates,
                            struct kl_arm_condition *out)
 {
-    const char *problem = parse(x, creates, out);
+    const char *problem = parse(x, now == NULL ? "" : now->etag, creates, out);
 
     if (problem != NULL) {
         kl_gate_refuse(x, 400, "BadRequest", NULL, "%s", problem);
@@ -49,6 +42,10 @@ bool kl_arm_condition_read(struct kl_exchange *x, const Kluis__V1__Vault *now, b
     }
     if (out->exists && now == NULL) {
         kl_arm_condition_failed(x, "The vault does not exist, or the caller may not read it.");
+        return false;
+    }
+    if (out->etag == NULL) {
+        kl_arm_condition_failed(x, "A weak ETag never matches. Send the ETag without W/.");
         return false;
     }
     /* The leader of the last release would ignore the condition. */

@@ -6,6 +6,7 @@
 #include "common/names.h"
 #include "common/span.h"
 #include "server/crypto/backup/blob.h"
+#include "server/gateway/if_match.h"
 #include "server/handlers/objects/conditions.h"
 
 #include <inttypes.h>
@@ -247,13 +248,14 @@ uint64_t kl_data_if_updated(struct kl_exchange *x)
 {
     const char *match[KL_HTTP_HEADERS_MAX];
     const size_t matches = kl_http_headers(x->head, "If-Match", match);
-    const size_t n = matches == 1 ? strlen(match[0]) : 0;
-    const char *digits = n > 2 && match[0][0] == '"' && match[0][n - 1] == '"'
-                             ? kl_gate_text(x, "%.*s", (int)n - 2, match[0] + 1)
-                             : "";
-    uint64_t ms = 0;
+    struct kl_if_match tags;
+    uint64_t ms = UINT64_MAX; /* No object has this time, so weak tags alone never match. */
 
-    if (matches != 0 && kl_number_parse(digits, 1, UINT64_MAX, &ms) != KL_OK) {
+    if (matches == 0) {
+        return 0;
+    }
+    if (matches > 1 || !kl_if_match_parse(x, match[0], "", &tags) || tags.n > 1 ||
+        (tags.n == 1 && kl_number_parse(tags.tag, 1, UINT64_MAX, &ms) != KL_OK)) {
         kl_data_wrong(x, "If-Match", "one ETag of the key or the policy, between double quotes");
     }
     return ms;

@@ -3,6 +3,7 @@
 
 #include "server/crypto/private.h"
 #include "server/gateway/api_version.h"
+#include "server/gateway/if_match.h"
 #include "server/handlers/objects/conditions.h"
 
 #include <assert.h>
@@ -94,15 +95,21 @@ bool kl_secret_refuse_condition(struct kl_exchange *x)
     return true;
 }
 
-/* Returns the version in an entity tag, with or without its quotes, or NULL if it holds none. */
-static char *version_of_tag(struct kl_exchange *x, const char *tag)
+/* Returns the version that an If-Match header names, or NULL if it is invalid or names several. For
+ * weak tags alone it returns a version that no secret has. */
+static char *version_of_tag(struct kl_exchange *x, const char *header)
 {
-    const char *quote = tag[0] == '"' ? "\"" : "";
-    const char *digits = tag + strlen(quote);
+    struct kl_if_match tags;
 
-    return strspn(digits, "0123456789abcdefABCDEF") == VERSION_DIGITS &&
-                   strcmp(digits + VERSION_DIGITS, quote) == 0
-               ? kl_gate_text(x, "%.*s", (int)VERSION_DIGITS, digits)
+    if (!kl_if_match_parse(x, header, "", &tags) || tags.n > 1) {
+        return NULL;
+    }
+    if (tags.n == 0) {
+        return kl_gate_text(x, "%0*d", (int)VERSION_DIGITS, 0);
+    }
+    return strlen(tags.tag) == VERSION_DIGITS &&
+                   strspn(tags.tag, "0123456789abcdefABCDEF") == VERSION_DIGITS
+               ? tags.tag
                : NULL;
 }
 

@@ -158,8 +158,15 @@ def an_outdated_etag_fails(c):
     assert access(c, "form")[0] == {GONE: ["get"]}
     assert write("PUT", "/accessPolicies/remove", {"properties": policies}, If_Match=new) == 412
     assert write("PUT", "", whole, If_None_Match="*") == 412
-    for tag in f"W/{new}", f"{new}, {new}", '""':
-        assert write(*writes[0], If_Match=tag) == 400
+    now = etag_of(c, "form")
+    for tags in f"W/{now}", f"{old}, {new}", f"{old}, W/{now}", f'"a,{now[1:]}':
+        assert [write(*each, If_Match=tags) for each in writes] == [412] * len(writes), tags
+    for tags in '""', ",", now[:-1], f"{old} {now}", f"*, {now}":
+        assert write(*writes[0], If_Match=tags) == 400, tags
+    for tags in "{0}, {1}", "{1},{0}", 'W/{0} ,, "a,b",\t{1},':
+        tags = tags.format(old, etag_of(c, "form"))
+        for _ in range(2):
+            assert write(*writes[0], If_Match=tags, x_ms_client_request_id="list") == 200, tags
 
     old = etag_of(c, "form")
     with ThreadPoolExecutor(6) as pool:
@@ -341,6 +348,8 @@ def a_new_version_replaces_only_the_settings_that_were_read(c):
         assert old, settings
         restricted = https.ask("PATCH", settings, restriction)
         assert [write(*request, tag) for tag in (old, "*", '"0"')] == [412, 400, 400], settings
+        now = etag_at(c.vault("busy", 2), settings)
+        assert [write(*request, tags) for tags in (f"W/{now}", f"W/{now}, {old}", f"{old}, {now}")] == [412, 412, 400]
         assert https.ask("GET", settings) == restricted
         with ThreadPoolExecutor(4) as pool:
             statuses = sorted(pool.map(lambda tag: write(*request, tag), [etag_at(c.vault("busy", 2), settings)] * 4))

@@ -40,7 +40,8 @@ is PreconditionFailed get .error.code
 puts 200 two -H "If-Match: $first"
 second=$(header ETag)
 puts 412 never -H "If-Match: $first"
-for tag in "W/$second" "$first, $second" '"1"' "${second%?}"; do puts 400 never -H "If-Match: $tag"; done
+for tag in "W/$second" "W/$second, $first"; do puts 412 never -H "If-Match: $tag"; done
+for tag in "$first, $second" '"1"' "${second%?}"; do puts 400 never -H "If-Match: $tag"; done
 puts 400 never -H 'If-Match;'
 puts 400 never -H "If-None-Match: $first"
 puts 400 never -H "If-Match: $second" -H 'If-None-Match: *'
