@@ -51,11 +51,12 @@ int kl_cli_certificate_revoke(struct kl_cli *cli)
     cli->committed = true;
     code = report_same_key(cli, entry);
     if (entry->unknown_signer) {
-        (void)kl_cli_complain(
-            cli, KL_CLI_OK,
-            "the serial number names no key of the CA %s, so the revocation may have no "
-            "effect; unless the certificate is from a release before feature level 17, "
-            "check the number and --ca, or restore the purged version of the CA",
+        kluis_crl_entry_free(entry);
+        return kl_cli_complain(
+            cli, KL_CLI_PARTIAL,
+            "the entry is stored, but the serial number names no key of the CA %s, so the "
+            "certificate stays valid unless this CA signed it below feature level 17; check the "
+            "number and --ca",
             ca);
     }
     result = kl_cli_must(json_pack("{s:o,s:o,s:o}", "serialNumber", kl_cli_text(entry->serial),

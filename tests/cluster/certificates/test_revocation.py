@@ -71,6 +71,11 @@ class Pki(Cluster):
     def revoke(self, options):
         return self.kluis(f"certificate revoke --vault-name pki --ca root {options}")
 
+    def revoke_unknown(self, serial, options="--vault-name pki --ca root"):
+        """Stores an entry for a serial number that names no key of the CA."""
+        done = self.attempt(f"certificate revoke {options} --serial {serial}")
+        assert (done.returncode, done.stdout) == (10, "") and "names no key" in done.stderr, done
+
     def refusal(self, *words, env=None):
         done = subprocess.run([self.kluis_path, "certificate", "revoke", "--vault-name", "pki", *words],
                               stdin=subprocess.DEVNULL, capture_output=True, text=True, env=env or self.env)
@@ -131,7 +136,7 @@ def a_revoked_certificate_fails(pki):
     assert serials(after) == [serial] and "Key Compromise" in after and number(after) > number(before), after
     assert pki.revoke(f"--serial {':'.join(re.findall('..', serial.lower()))} --reason superseded") == entry
     assert pki.crl() == after, "a repeated revocation must change nothing"
-    pki.revoke(f"--serial {'4' * 32}")
+    pki.revoke_unknown("4" * 32)
     events = [(event["type"], event["name"], bool(event["version"])) for event in pki.kluis("events --vault-name pki")]
     assert events[-3:] == [("Microsoft.KeyVault.CertificateNewVersionCreated", "www", True),
                            ("Kluis.CertificateRevoked", "www", True), ("Kluis.CertificateSerialRevoked", "root", False)]
@@ -216,7 +221,7 @@ def each_key_has_its_own_list(pki):
 
 def revoke_at_once(pki, wanted, options="--ca root", callers=8):
     with concurrent.futures.ThreadPoolExecutor(callers) as pool:
-        list(pool.map(lambda serial: pki.kluis(f"certificate revoke --vault-name pki {options} --serial {serial}"), wanted))
+        list(pool.map(lambda serial: pki.revoke_unknown(serial, f"--vault-name pki {options}"), wanted))
 
 
 def no_revocation_is_lost(pki):
@@ -262,7 +267,8 @@ def many_keys_have_all_entries(pki, entries=100):
     pki.kluis("certificate issuer update --vault-name pki --issuer-name internal --ca large")
     pki.download("large", "oldest.crt")
     wanted = [pki.issue("first"), *(f"5{i:031X}" for i in range(entries - 1))]
-    revoke_at_once(pki, wanted[:-1], "--ca large --reason keyCompromise", 1)
+    pki.kluis(f"certificate revoke --vault-name pki --ca large --reason keyCompromise --serial {wanted[0]}")
+    revoke_at_once(pki, wanted[1:-1], "--ca large --reason keyCompromise", 1)
     for _ in range(KEYS_MAX - 1):
         pki.kluis("certificate create --vault-name pki --name large")
     pki.download("large", "newest.crt")
@@ -280,18 +286,12 @@ def the_limits_hold(pki):
     until("the problem", lambda: "more than 32 unexpired keys" in pki.problem("lifetime_actions_failing"))
 
 
-def doubtful_revocations_get_a_warning(pki):
-    def warning(options):
-        done = subprocess.run([pki.kluis_path, *f"certificate revoke --vault-name pki {options}".split()],
-                              stdin=subprocess.DEVNULL, capture_output=True, text=True, env=pki.env)
-        assert done.returncode == 0, done
-        return done.stderr
-
+def a_revocation_by_the_wrong_ca_fails(pki):
     serial = pki.issue("doubtful")
-    assert warning(f"--ca root --serial {serial}") == ""
-    # The first bytes after the random part identify the CA's key.
-    foreign = f"{serial[:18]}{int(serial[18:22], 16) ^ 1:04X}{serial[22:]}"
-    assert "may have no effect" in warning(f"--ca root --serial {foreign}")
+    pki.kluis("certificate create --vault-name pki --name wrong --policy @ca.json")
+    for reason in "superseded", "keyCompromise":
+        pki.revoke_unknown(serial, f"--vault-name pki --ca wrong --reason {reason}")
+    assert pki.revoke(f"--serial {serial}")["serialNumber"] == serial
 
 
 def a_compromised_key_loses_all_certificates(pki):
@@ -340,7 +340,7 @@ def a_revocation_without_a_list_fails(pki):
     pki.kluis("vault update --name pki --enable-version-deletion")
     pki.kluis(f"certificate create {ca}")
     pki.kluis(f"certificate version delete {ca} --version {old}")
-    pki.revoke(f"--serial {'4' * 32}")
+    pki.revoke_unknown("4" * 32)
     pki.kluis(f"certificate version purge {ca} --version {old}")
     pki.revoke(f"--serial {pki.issue('current')}")
     for replace in f"create {ca} --policy @ca.json", "restore --vault-name pki --file root.backup":
@@ -386,7 +386,7 @@ def the_list_is_renewed_and_forgets_expired_certificates(pki):
     assert time.monotonic() - issued > 20, "the entry must outlast its certificate"
     until("a new signature of the restored list", lambda: number(pki.crl("/crl/copy/root.crl")) > number(restored))
     # The expired entry of the backup leaves its room to later revocations.
-    pki.revoke(f"--serial {'4' * 32}")
+    pki.revoke_unknown("4" * 32)
     pki.kluis("vault restore --name late --file pki.vault")
     assert serials(pki.crl("/crl/late/root.crl")) == ["4" * 32]
 
@@ -401,7 +401,7 @@ def main():
         for case in (the_distribution_point_follows_the_leader, revoking_needs_the_permission_on_the_ca,
                      each_key_has_its_own_list, no_revocation_is_lost, revocations_outlive_moves_and_restores,
                      the_limits_hold) if long else (
-                doubtful_revocations_get_a_warning, a_compromised_key_loses_all_certificates,
+                a_revocation_by_the_wrong_ca_fails, a_compromised_key_loses_all_certificates,
                 a_revocation_without_a_list_fails, many_keys_have_all_entries):
             case(pki)
             print(f"ok: {case.__name__}", flush=True)
