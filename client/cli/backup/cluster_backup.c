@@ -198,6 +198,14 @@ static enum kluis_status read_on(struct saver *s,
     return first;
 }
 
+static int changed(struct saver *s)
+{
+    return kl_cli_complain(
+        s->cli, KL_CLI_CONFLICT,
+        "the seal, a root key or a backup key changed during the backup, or a "
+        "vault move or a region change began or took effect; run the command again");
+}
+
 static int read_group(struct saver *s, uint32_t group,
                       const Kluis__V1__ClusterBackupBeginResponse *begun)
 {
@@ -218,7 +226,8 @@ static int read_group(struct saver *s, uint32_t group,
                 kl_cli_job_cancelled(s->job)
                     ? kl_cli_complain(s->cli, KL_CLI_UNAVAILABLE, "cancelled: %s was not written",
                                       s->dated ? "the cluster backup" : s->path)
-                    : kl_cli_failed(s->cli, st);
+                : st == KLUIS_CHANGED ? changed(s)
+                                      : kl_cli_failed(s->cli, st);
             break;
         }
         s->records = before + next->records;
@@ -333,14 +342,6 @@ static enum kluis_status capture(struct saver *s, struct capture *c)
         /* A release that was not delivered must not make the next attempt read the old state. */
         kl_put_be32(s->id, kl_get_be32(s->id) + 1);
     }
-}
-
-static int changed(struct saver *s)
-{
-    return kl_cli_complain(
-        s->cli, KL_CLI_CONFLICT,
-        "the seal, a root key or a backup key changed during the backup, or a "
-        "vault move or a region change began or took effect; run the command again");
 }
 
 /* Writes the whole backup. The keyring is fetched first, because it is in the file header; the
