@@ -82,13 +82,14 @@ KLUIS_API enum kluis_status kluis_vault_backup(struct kluis_client *client, cons
 /* Restores a backup file into an empty vault, and blocks until it is complete. `vault` is NULL
  * for the original name. An existing vault keeps its settings and access policies. A missing
  * vault is created with those of the backup, less the access that the original has withdrawn. If
- * the original is gone, the call needs an existing vault or KLUIS_CALL_WITH_ACCESS, and gives
- * KLUIS_NOT_ALLOWED otherwise. All objects become visible together at the end. After a failure, a later call within a day resumes the
- * restore. Returns KLUIS_NOT_ALLOWED if the vault is not empty, is less protected than the
- * original or is receiving another backup, and a KLUIS_BLOB_* status if the file is truncated,
- * modified or from another subscription or geography. Free *out with kluis_vault_free(); out may
- * be NULL. Without `vault`, KLUIS_NOT_ALLOWED also refuses a vault that another owner has created
- * under the original name. Check the result's cas_lacking_revocations. */
+ * the original is gone or has left RBAC, the call needs an existing vault or
+ * KLUIS_CALL_WITH_ACCESS. It always needs that flag if a CA may lack the revocations since the
+ * backup, and gives KLUIS_NOT_ALLOWED otherwise. All objects become visible together at the end.
+ * After a failure, a later call within a day resumes the restore. Returns KLUIS_NOT_ALLOWED if the
+ * vault is not empty, is less protected than the original or is receiving another backup, and a
+ * KLUIS_BLOB_* status if the file is truncated, modified or from another subscription or geography.
+ * Free *out with kluis_vault_free(); out may be NULL. Without `vault`, KLUIS_NOT_ALLOWED also
+ * refuses a vault that another owner has created under the original name. */
 KLUIS_API enum kluis_status kluis_vault_restore(struct kluis_client *client, const char *path,
                                                 const char *vault,
                                                 const struct kluis_backup_options *options,

@@ -290,8 +290,9 @@ KLUIS_API enum kluis_status kluis_certificate_backup(struct kluis_client *client
 
 /* Restores a certificate from the blob of kluis_certificate_backup(). Returns
  * KLUIS_ALREADY_EXISTS or KLUIS_DELETED if the name is taken, and a KLUIS_BLOB_* status if the
- * blob is rejected. Blocks for up to timeout_ms. Free *out with kluis_certificate_free(); out
- * may be NULL. */
+ * blob is rejected. Returns KLUIS_NOT_ALLOWED for a CA that may lack the revocations since its
+ * backup; see KLUIS_CALL_WITH_ACCESS. Blocks for up to timeout_ms. Free *out with
+ * kluis_certificate_free(); out may be NULL. */
 KLUIS_API enum kluis_status kluis_certificate_restore(struct kluis_client *client,
                                                       const char *vault, const void *blob,
                                                       size_t blob_len, uint32_t timeout_ms,

@@ -56,7 +56,8 @@ KLUIS_API enum kluis_status kluis_open_with(const struct kluis_open_options *opt
  * kluis_certificate_set_policy_ex(), the flag requires a CA. */
 #define KLUIS_CALL_CA UINT64_C(32)
 /* Makes kluis_vault_restore_ex() give a new vault all access policies and firewall rules of the
- * backup, including those that were withdrawn since. */
+ * backup, including those that were withdrawn since. Also lets that function and
+ * kluis_certificate_restore_ex() restore a CA that may lack the revocations since its backup. */
 #define KLUIS_CALL_WITH_ACCESS UINT64_C(4096)
 
 /*
@@ -155,6 +156,12 @@ KLUIS_API enum kluis_status
 kluis_certificate_delete_request_ex(struct kluis_client *client, const char *vault,
                                     const char *name, const struct kluis_call_options *call,
                                     uint32_t timeout_ms, struct kluis_certificate_request **out);
+
+/* Works like kluis_certificate_restore(). Accepts KLUIS_CALL_WITH_ACCESS. */
+KLUIS_API enum kluis_status
+kluis_certificate_restore_ex(struct kluis_client *client, const char *vault, const void *blob,
+                             size_t blob_len, const struct kluis_call_options *call,
+                             uint32_t timeout_ms, struct kluis_certificate **out);
 
 /* Works like kluis_issuer_set(). Accepts `authority`. */
 KLUIS_API enum kluis_status kluis_issuer_set_ex(struct kluis_client *client, const char *vault,

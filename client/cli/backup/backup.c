@@ -166,7 +166,6 @@ int kl_cli_vault_restore(struct kl_cli *cli)
         return kl_cli_backup_failed(cli, st);
     }
     kl_cli_backup_revoked(cli, cli->args.text[KL_OPT_FILE], vault->restore_left_out);
-    kl_cli_warn_of_revocations(cli, vault->cas_lacking_revocations);
     return kl_cli_vault_print(cli, st, vault);
 }
 

@@ -2,6 +2,7 @@
  * Implements the `kluis certificate` commands and the certificate descriptor for object.c. The
  * contact and issuer commands are in contacts.c.
  */
+#include "client/cli/backup/job.h"
 #include "client/cli/commands.h"
 #include "client/cli/objects/kind_calls.h"
 #include "client/cli/objects/object.h"
@@ -128,19 +129,6 @@ static json_t *sample(struct kl_cli *cli, bool whole, bool deleted)
     return out;
 }
 
-void kl_cli_warn_of_revocations(struct kl_cli *cli, const char *names)
-{
-    if (names[0] != '\0') {
-        (void)kl_cli_complain(
-            cli, KL_CLI_OK,
-            "warning: a restored CA may lack revocations, because not all of them could be taken "
-            "from the original vault: %s; find them with kluis audit search --operation "
-            "CertificateRevoke --output json, and repeat them with kluis certificate revoke "
-            "--serial",
-            names);
-    }
-}
-
 static json_t *one_json(struct kl_cli *cli, const struct kluis_certificate *certificate)
 {
     return certificate_json(cli, certificate, true);
@@ -153,22 +141,21 @@ static json_t *row_json(struct kl_cli *cli, const struct kluis_certificate *cert
 
 KL_CLI_KIND_CALLS(certificate, one_json, row_json, kluis_certificate_list_versions)
 
-/* Works like run(), and also warns if a restored CA may lack revocations. */
-static enum kluis_status run_and_warn(struct kl_cli *cli, enum kl_cli_object_call call,
-                                      struct kl_bytes blob, json_t **out)
+/* Works like run(), and gives a restore the option --with-access. */
+static enum kluis_status run_with_options(struct kl_cli *cli, enum kl_cli_object_call call,
+                                          struct kl_bytes blob, json_t **out)
 {
+    const struct kluis_call_options options = kl_cli_restore_options(cli);
     struct kluis_certificate *c = NULL;
     enum kluis_status st;
 
     if (call != KL_CLI_RESTORE) {
         return run(cli, call, blob, out);
     }
-    st = kluis_certificate_restore(cli->client, kl_cli_vault_of(cli), blob.ptr, blob.len, 0, &c);
+    st = kluis_certificate_restore_ex(cli->client, kl_cli_vault_of(cli), blob.ptr, blob.len,
+                                      &options, 0, &c);
     if (st != KLUIS_OK) {
         return st;
-    }
-    if (c->policy != NULL && kluis_certificate_policy_is_ca(c->policy) && !c->revocations_kept) {
-        kl_cli_warn_of_revocations(cli, c->name);
     }
     *out = one_json(cli, c);
     kluis_certificate_free(c);
@@ -182,7 +169,7 @@ const struct kl_cli_object_kind kl_cli_certificates = {
     .rows = {KL_CLI_COLUMNS(rows)},
     .version_rows = {KL_CLI_COLUMNS(version_rows)},
     .sample = sample,
-    .run = run_and_warn,
+    .run = run_with_options,
     .list_page = list_page,
     .purge = kluis_certificate_purge,
     .backup = kluis_certificate_backup,

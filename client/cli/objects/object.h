@@ -75,7 +75,4 @@ const char *kl_cli_name_of(const struct kl_cli *cli);
  * belongs to a certificate. */
 int kl_cli_object_print(struct kl_cli *cli, json_t *result, const struct kl_cli_columns *columns);
 
-/* Warns that the restored CAs in `names` may lack revocations, unless `names` is empty. */
-void kl_cli_warn_of_revocations(struct kl_cli *cli, const char *names);
-
 #endif

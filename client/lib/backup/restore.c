@@ -338,6 +338,7 @@ static enum kl_status send_part(const struct reading *r, const char *vault, bool
     message.vault = kl_pb_text(vault);
     message.head = kl_pb_bytes(r->head, sizeof r->head);
     message.name_from_backup = r->name_from_backup;
+    message.with_access = r->with_access;
     if (!ask_only) {
         message.number = r->number - 1;
         message.part = kl_pb_bytes(r->part.ptr, r->part.len);

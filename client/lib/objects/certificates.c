@@ -142,7 +142,7 @@ static enum kl_status page_out(ProtobufCMessage *page, void *out)
                           out);
 }
 
-static const struct kl_kind certificates = {
+const struct kl_kind kl_certificates = {
     .methods = KL_OBJECT_METHODS(Certificates),
     .has_pending = true,
     .one = &kluis__v1__certificate_get_response__descriptor,
@@ -421,8 +421,8 @@ static enum kluis_status import_certificate(
         message.tags = extras.tags.list;
         message.n_tags = extras.options->tags_n;
         message.disabled = extras.options->disabled;
-        st = kl_ask_object(client, &certificates, KL_RPC(Certificates, Import), vault, timeout_ms,
-                           &message, out);
+        st = kl_ask_object(client, &kl_certificates, KL_RPC(Certificates, Import), vault,
+                           timeout_ms, &message, out);
     }
     extras_done(&extras);
     return kl_finish(st);
@@ -489,7 +489,7 @@ enum kluis_status kluis_certificate_merge(struct kluis_client *client, const cha
         message.tags = extras.tags.list;
         message.n_tags = extras.options->tags_n;
         message.disabled = extras.options->disabled;
-        st = kl_ask_object(client, &certificates, KL_RPC(Certificates, Merge), vault, timeout_ms,
+        st = kl_ask_object(client, &kl_certificates, KL_RPC(Certificates, Merge), vault, timeout_ms,
                            &message, out);
     }
     extras_done(&extras);
@@ -519,8 +519,8 @@ enum kluis_status kluis_certificate_update(struct kluis_client *client, const ch
         message.set_tags = update->set_tags;
         message.tags = tags.list;
         message.n_tags = update->tags_n;
-        st = kl_ask_object(client, &certificates, KL_RPC(Certificates, Update), vault, timeout_ms,
-                           &message, out);
+        st = kl_ask_object(client, &kl_certificates, KL_RPC(Certificates, Update), vault,
+                           timeout_ms, &message, out);
     }
     kl_tags_done(&tags);
     return kl_finish(st);
@@ -762,7 +762,7 @@ enum kluis_status kluis_certificate_get(struct kluis_client *client, const char 
 {
     KL_USE_CLIENT(client);
     const struct kl_object object = {
-        .kind = &certificates, .vault = vault, .name = name, .version = version};
+        .kind = &kl_certificates, .vault = vault, .name = name, .version = version};
 
     return kl_object_run(client, KL_OBJECT_GET, &object, timeout_ms, out);
 }
@@ -773,7 +773,7 @@ enum kluis_status kluis_certificate_get_ex(struct kluis_client *client, const ch
                                            uint32_t timeout_ms, struct kluis_certificate **out)
 {
     KL_USE_CLIENT(client);
-    const struct kl_object object = {.kind = &certificates,
+    const struct kl_object object = {.kind = &kl_certificates,
                                      .vault = vault,
                                      .name = name,
                                      .version = version,
@@ -788,7 +788,7 @@ enum kluis_status kluis_certificate_delete(struct kluis_client *client, const ch
                                            struct kluis_certificate **out)
 {
     KL_USE_CLIENT(client);
-    const struct kl_object object = {.kind = &certificates, .vault = vault, .name = name};
+    const struct kl_object object = {.kind = &kl_certificates, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_DELETE, &object, timeout_ms, out);
 }
@@ -798,7 +798,7 @@ enum kluis_status kluis_certificate_get_deleted(struct kluis_client *client, con
                                                 struct kluis_certificate **out)
 {
     KL_USE_CLIENT(client);
-    const struct kl_object object = {.kind = &certificates, .vault = vault, .name = name};
+    const struct kl_object object = {.kind = &kl_certificates, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_GET_DELETED, &object, timeout_ms, out);
 }
@@ -808,7 +808,7 @@ enum kluis_status kluis_certificate_recover(struct kluis_client *client, const c
                                             struct kluis_certificate **out)
 {
     KL_USE_CLIENT(client);
-    const struct kl_object object = {.kind = &certificates, .vault = vault, .name = name};
+    const struct kl_object object = {.kind = &kl_certificates, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_RECOVER, &object, timeout_ms, out);
 }
@@ -817,7 +817,7 @@ enum kluis_status kluis_certificate_purge(struct kluis_client *client, const cha
                                           const char *name, uint32_t timeout_ms)
 {
     KL_USE_CLIENT(client);
-    const struct kl_object object = {.kind = &certificates, .vault = vault, .name = name};
+    const struct kl_object object = {.kind = &kl_certificates, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_PURGE, &object, timeout_ms, NULL);
 }
@@ -827,7 +827,7 @@ enum kluis_status kluis_certificate_list(struct kluis_client *client, const char
                                          struct kluis_certificate_list **out)
 {
     KL_USE_CLIENT(client);
-    const struct kl_object object = {.kind = &certificates, .vault = vault};
+    const struct kl_object object = {.kind = &kl_certificates, .vault = vault};
 
     return kl_object_list(client, KL_OBJECT_LIST, &object, page_size, token, timeout_ms, out);
 }
@@ -840,7 +840,7 @@ enum kluis_status kluis_certificate_list_ex(struct kluis_client *client, const c
 {
     KL_USE_CLIENT(client);
     const struct kl_object object = {
-        .kind = &certificates, .vault = vault, .is_explicit = true, .options = call};
+        .kind = &kl_certificates, .vault = vault, .is_explicit = true, .options = call};
 
     return kl_object_list(client, KL_OBJECT_LIST, &object, page_size, token, timeout_ms, out);
 }
@@ -851,7 +851,7 @@ enum kluis_status kluis_certificate_list_deleted(struct kluis_client *client, co
                                                  struct kluis_certificate_list **out)
 {
     KL_USE_CLIENT(client);
-    const struct kl_object object = {.kind = &certificates, .vault = vault};
+    const struct kl_object object = {.kind = &kl_certificates, .vault = vault};
 
     return kl_object_list(client, KL_OBJECT_LIST_DELETED, &object, page_size, token, timeout_ms,
                           out);
@@ -865,7 +865,7 @@ enum kluis_status kluis_certificate_list_versions(struct kluis_client *client, c
 {
     KL_USE_CLIENT(client);
     const struct kl_object object = {
-        .kind = &certificates, .vault = vault, .name = name, .newest_first = newest_first};
+        .kind = &kl_certificates, .vault = vault, .name = name, .newest_first = newest_first};
 
     return kl_object_list(client, KL_OBJECT_LIST_VERSIONS, &object, page_size, token, timeout_ms,
                           out);
@@ -876,7 +876,7 @@ enum kluis_status kluis_certificate_backup(struct kluis_client *client, const ch
                                            struct kluis_blob **out)
 {
     KL_USE_CLIENT(client);
-    const struct kl_object object = {.kind = &certificates, .vault = vault, .name = name};
+    const struct kl_object object = {.kind = &kl_certificates, .vault = vault, .name = name};
 
     return kl_object_backup(client, &object, timeout_ms, out);
 }
@@ -886,7 +886,7 @@ enum kluis_status kluis_certificate_restore(struct kluis_client *client, const c
                                             struct kluis_certificate **out)
 {
     KL_USE_CLIENT(client);
-    const struct kl_object object = {.kind = &certificates, .vault = vault};
+    const struct kl_object object = {.kind = &kl_certificates, .vault = vault};
 
     return kl_object_restore(client, &object, blob, blob_len, timeout_ms, out);
 }

@@ -1,4 +1,4 @@
-/* Implements the public functions that revoke certificates. */
+/* Implements the public functions that revoke certificates, or restore a CA without its revocations. */
 #include "client/lib/results.h"
 
 void kluis_crl_entry_free(struct kluis_crl_entry *entry)
@@ -74,4 +74,16 @@ enum kluis_status kluis_certificate_revoke_serial(struct kluis_client *client, c
     message.serial = kl_pb_text(serial);
     message.reason = kl_pb_text_or_empty(reason);
     return send_request(client, kl_require(serial, "serial"), &message, timeout_ms, out);
+}
+
+enum kluis_status kluis_certificate_restore_ex(struct kluis_client *client, const char *vault,
+                                               const void *blob, size_t blob_len,
+                                               const struct kluis_call_options *call,
+                                               uint32_t timeout_ms, struct kluis_certificate **out)
+{
+    KL_USE_CLIENT(client);
+    const struct kl_object object = {
+        .kind = &kl_certificates, .vault = vault, .is_explicit = true, .options = call};
+
+    return kl_object_restore(client, &object, blob, blob_len, timeout_ms, out);
 }

@@ -30,9 +30,11 @@ static enum kl_status begin(enum kl_object_call call, const struct kl_object *ob
                             struct kluis_call_options *options)
 {
     const uint64_t pending = call == KL_OBJECT_LIST ? KLUIS_CALL_INCLUDE_PENDING : 0;
+    const uint64_t accepted =
+        call == KL_OBJECT_RESTORE ? KLUIS_CALL_WITH_ACCESS : KL_CALL_READ | pending;
 
     if (object->is_explicit) {
-        return kl_begin_explicit(object->options, KL_CALL_READ | pending, options);
+        return kl_begin_explicit(object->options, accepted, options);
     }
     kl_begin();
     *options = *kl_call_options();
@@ -305,12 +307,13 @@ enum kluis_status kl_object_restore(struct kluis_client *client, const struct kl
                                     const void *blob, size_t blob_len, uint32_t timeout_ms,
                                     void *out)
 {
-    Kluis__V1__SecretRestoreRequest message = KLUIS__V1__SECRET_RESTORE_REQUEST__INIT;
+    /* The requests of the other kinds lack only with_access. */
+    Kluis__V1__CertificateRestoreRequest message = KLUIS__V1__CERTIFICATE_RESTORE_REQUEST__INIT;
+    struct kluis_call_options options;
     struct kl_request request;
-    enum kl_status st;
+    enum kl_status st = begin(KL_OBJECT_RESTORE, object, &options);
 
-    kl_begin();
-    st = kl_object_require(client, object->vault, "");
+    st = st == KL_OK ? kl_object_require(client, object->vault, "") : st;
     if (st == KL_OK && blob_len != 0) {
         st = kl_require(blob, "blob");
     }
@@ -324,6 +327,7 @@ enum kluis_status kl_object_restore(struct kluis_client *client, const struct kl
     request = request_of(KL_OBJECT_RESTORE, object, timeout_ms);
     message.vault = kl_pb_text(object->vault);
     message.blob = kl_pb_bytes(blob, blob_len);
+    message.with_access = object->is_explicit && (options.flags & KLUIS_CALL_WITH_ACCESS) != 0;
     st = kl_request_pack(&request, &message, KL_MESSAGE_MAX - KL_CLIENT_REQUEST_MAX);
     if (st == KL_OK) {
         st = kl_object_wait(client, object->kind, &request, false, out);

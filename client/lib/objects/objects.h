@@ -53,7 +53,8 @@ struct kl_kind {
     void (*tell)(void (*done)(void), void *arg, enum kl_status status, ProtobufCMessage *one,
                  bool whole, const char *text);
 };
-extern const struct kl_kind kl_secrets; /* defined in secrets.c */
+extern const struct kl_kind kl_secrets;      /* defined in secrets.c */
+extern const struct kl_kind kl_certificates; /* defined in certificates.c */
 
 struct kl_object { /* identifies an object; all strings are borrowed */
     const struct kl_kind *kind;
@@ -62,7 +63,7 @@ struct kl_object { /* identifies an object; all strings are borrowed */
     const char *version; /* used by Get; NULL = the current version */
     bool newest_first;   /* used by ListVersions */
     /* The function takes its options as an argument, `options`, which may be NULL. It then ignores
-     * the thread's options. Only Get and List support this. */
+     * the thread's options. Only Get, List and Restore support this. */
     bool is_explicit;
     const struct kluis_call_options *options;
 };

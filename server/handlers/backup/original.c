@@ -95,7 +95,19 @@ enum kl_status kl_original_plan(struct kl_call *call, const Kluis__Store__Restor
     return st;
 }
 
-/* ---- access policies ---- */
+/* ---- roles and access policies ---- */
+
+enum kl_status kl_original_check_roles(struct kl_call *call, const struct kl_original *original,
+                                       const Kluis__Store__VaultRecord *copy)
+{
+    if (original->vault == NULL || original->vault->role_based || !copy->role_based) {
+        return KL_OK;
+    }
+    return kl_call_field(call, KL_NOT_ALLOWED, "with_access",
+                         "the backed-up vault no longer uses RBAC, but its copy would, so holders "
+                         "of roles at the resource group or above would regain access; check those "
+                         "roles, and use --with-access");
+}
 
 /* Concurrent writers can exceed the limit of access policies slightly (guards.h). */
 enum { POLICIES_MAX = 2 * KL_ACCESS_POLICIES_MAX };

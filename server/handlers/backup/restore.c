@@ -226,6 +226,17 @@ static enum kl_status take_end(struct kl_call *call, const Kluis__Archive__End *
 
 #define REHEARSAL "rehearsal-" /* The command line gives its scratch vaults this prefix. */
 
+static bool is_scratch(const Kluis__Store__VaultRecord *vault)
+{
+    return vault->retention_days == KL_RETENTION_DAYS_MIN && !vault->purge_protection &&
+           vault->purge_approvals == 0;
+}
+
+static bool is_rehearsal(const Kluis__Store__VaultRecord *vault)
+{
+    return is_scratch(vault) && strncmp(vault->name, REHEARSAL, strlen(REHEARSAL)) == 0;
+}
+
 static enum kl_status refuse_without_roles(struct kl_call *call)
 {
     return kl_call_field(call, KL_NOT_ALLOWED, "vault",
@@ -322,22 +333,19 @@ static enum kl_status check_protection(struct kl_call *call,
 {
     struct restore *r = call->state;
     const Kluis__Store__VaultRecord *target = r->vault;
-    const bool scratch = target->retention_days == KL_RETENTION_DAYS_MIN &&
-                         !target->purge_protection && target->purge_approvals == 0;
     uint32_t level = 0;
     enum kl_status st;
 
     if (source == NULL) {
         return malformed(call, "the vault's settings are missing from the backup");
     }
-    if (source->role_based && !target->role_based && scratch &&
-        strncmp(target->name, REHEARSAL, strlen(REHEARSAL)) == 0) {
+    if (source->role_based && !target->role_based && is_rehearsal(target)) {
         return kl_call_field(call, KL_NOT_ALLOWED, "vault",
                              "the backup is of a vault that uses RBAC, and earlier releases "
                              "rehearse in a vault that does not: upgrade the kluis command");
     }
     st = check_owner(call, source, target);
-    st = st == KL_OK ? kl_restore_check_protection(call, source, target, scratch) : st;
+    st = st == KL_OK ? kl_restore_check_protection(call, source, target, is_scratch(target)) : st;
     st = st == KL_OK ? kl_call_level(call, &level) : st;
     r->op.needs_roles = source->role_based && level >= KL_LEVEL_12;
     return st;
@@ -466,10 +474,12 @@ static enum kl_status swapped(struct kl_call *call, enum kl_status status, struc
 static enum kl_status narrow(struct kl_call *call, struct kl_original original,
                              Kluis__Log__VaultSwap *op)
 {
+    const Kluis__V1__BackupRestoreRequest *req = (const void *)call->request;
     const struct restore *r = call->state;
-    enum kl_status st = KL_OK;
+    enum kl_status st =
+        req->with_access ? KL_OK : kl_original_check_roles(call, &original, r->vault);
 
-    if (original.vault != NULL) {
+    if (st == KL_OK && original.vault != NULL) {
         st = kl_original_narrow_firewall(call->arena, &original, r->vault->firewall,
                                          &op->narrowed_firewall);
         /* A switch to RBAC withdraws all access policies. */
@@ -516,14 +526,17 @@ static enum kl_status plan_swap(struct kl_call *call, struct kl_plan *plan)
 /* Plans the steps that end a restore whose parts are all staged. */
 static enum kl_status plan_end(struct kl_call *call, struct kl_plan *plan)
 {
+    const Kluis__V1__BackupRestoreRequest *req = (const void *)call->request;
     struct restore *r = call->state;
+    /* No certificate points to the lists of a rehearsal. */
+    const bool may_lack = req->with_access || is_rehearsal(r->vault);
     const struct kl_bytes id = kl_bytes_of(r->staged_id, KL_ID_LEN);
     enum kl_status st = kl_policy_records_read(call, id, &r->policies);
 
     if (st == KL_OK) {
         st = find_cas(call, id);
     }
-    return st == KL_OK ? kl_inheritance_plan(r->inheritance, plan_swap, plan) : st;
+    return st == KL_OK ? kl_inheritance_plan(r->inheritance, may_lack, plan_swap, plan) : st;
 }
 
 static enum kl_status staged(struct kl_call *call, enum kl_status status, struct kl_bytes packed,

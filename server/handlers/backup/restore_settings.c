@@ -145,8 +145,13 @@ static enum kl_status narrow(struct kl_call *call, const struct kl_original *ori
     if (now == NULL) {
         return kl_call_field(call, KL_NOT_ALLOWED, "with_access",
                              "the backed-up vault is not in this cluster, so it is unknown which "
-                             "access it has withdrawn; use --with-access for the policies and the "
-                             "firewall of the backup, or create the target vault first");
+                             "access it has withdrawn and which certificates it has revoked; use "
+                             "--with-access for the state of the backup, or create the target "
+                             "vault first");
+    }
+    st = kl_original_check_roles(call, original, v);
+    if (st != KL_OK) {
+        return st;
     }
     v->role_based = v->role_based || now->role_based;
     v->purge_protection = v->purge_protection || now->purge_protection;

@@ -5,6 +5,7 @@
 #include "server/handlers/backup/revocations.h"
 #include "server/handlers/certificates/authority.h"
 #include "server/handlers/certificates/crl_item.h"
+#include "server/handlers/objects/objects.h"
 
 #include <stdio.h>
 #include <strings.h>
@@ -12,7 +13,8 @@
 enum {
     AUTHORITIES_MAX = 1024, /* Further CAs of one restore are only counted, as lacking. */
     NAMED_MAX = 10,         /* The most CAs that the report names. */
-    RESTARTS_MAX = 3,       /* How often vault moves may restart the search for one CA. */
+    NAMES_SIZE = NAMED_MAX * (KL_OBJECT_NAME_MAX + 2) + 32,
+    RESTARTS_MAX = 3, /* How often vault moves may restart the search for one CA. */
     COMPROMISED_MAX = 2 * KL_CRL_COMPROMISED_MAX,
     /* These stay below the sizes that VaultSwap accepts (server/core/apply/stage.c). */
     ITEM_BYTES_MAX = 220 << 10,
@@ -273,6 +275,7 @@ struct kl_inheritance {
     size_t n, left_out;
     enum kl_status st; /* The result of a scan's callback. */
 
+    bool may_lack;
     kl_inherited_fn then;
     void *callers_state;
     uint64_t give_up_us;
@@ -371,24 +374,31 @@ enum kl_status kl_inheritance_add_vault(struct kl_inheritance *h, struct kl_byte
     return st;
 }
 
-char *kl_inheritance_report(const struct kl_inheritance *h)
+/* Writes the names of the CAs that may lack revocations. Returns false if there are none. */
+static bool name_lacking(const struct kl_inheritance *h, char names[NAMES_SIZE])
 {
-    char names[NAMED_MAX * (KL_OBJECT_NAME_MAX + 2) + 32] = "";
     size_t len = 0, named = 0, more = h->left_out;
 
     for (const struct authority *a = h->authorities; a != NULL; a = a->next) {
         if (!a->kept && named == NAMED_MAX) {
             more++;
         } else if (!a->kept) {
-            len += (size_t)snprintf(names + len, sizeof names - len, "%s%s",
-                                    named++ == 0 ? "" : ", ", a->name);
+            len += (size_t)snprintf(names + len, NAMES_SIZE - len, "%s%s", named++ == 0 ? "" : ", ",
+                                    a->name);
         }
     }
     if (more != 0) {
-        (void)snprintf(names + len, sizeof names - len, "%s%zu others", named == 0 ? "" : " and ",
+        (void)snprintf(names + len, NAMES_SIZE - len, "%s%zu others", named == 0 ? "" : " and ",
                        more);
     }
-    if (names[0] != '\0') {
+    return named + more != 0;
+}
+
+char *kl_inheritance_report(const struct kl_inheritance *h)
+{
+    char names[NAMES_SIZE] = "";
+
+    if (name_lacking(h, names)) {
         h->call->alarming = true;
         (void)snprintf(h->call->note, sizeof h->call->note,
                        "a restored CA may lack revocations vault=%s authorities=\"%.300s\"",
@@ -454,7 +464,7 @@ static enum kl_status answered(struct kl_call *call, enum kl_status status, stru
     enum kl_status st = status;
 
     if (st == KL_CHANGED && h->since_ms != 0) {
-        /* The last search takes what it finds, and ends with a warning. */
+        /* The last search takes what it finds, and marks the CA as lacking. */
         h->since_ms = ++h->restarts < RESTARTS_MAX ? kl_clock_wall_ms(call->clock) : 0;
         h->set->incomplete |= h->since_ms == 0;
         h->group = 0;
@@ -551,7 +561,9 @@ static enum kl_status end_search(struct kl_inheritance *h, struct kl_plan *plan,
     st = st == KL_OK ? kl_call_level(h->call, &level) : st;
     if (st == KL_OK && news.len != 0) {
         h->vault_bytes += news.len + (h->own == NULL ? h->item_bytes : 0);
-        *planned = level >= KL_LEVEL_18 && h->item_bytes + news.len <= ITEM_BYTES_MAX &&
+        /* A CA that is going to be refused leaves nothing in the target. */
+        *planned = (h->may_lack || (h->current->kept && !h->set->incomplete)) &&
+                   level >= KL_LEVEL_18 && h->item_bytes + news.len <= ITEM_BYTES_MAX &&
                    h->vault_bytes <= VAULT_BYTES_MAX;
         h->set->incomplete |= !*planned;
         st = *planned ? store(h, news, plan) : KL_OK;
@@ -561,6 +573,21 @@ static enum kl_status end_search(struct kl_inheritance *h, struct kl_plan *plan,
     h->set = NULL;
     kl_arena_rewind(h->call->arena, h->mark);
     return st;
+}
+
+static enum kl_status finish(const struct kl_inheritance *h, struct kl_plan *plan)
+{
+    char names[NAMES_SIZE] = "";
+
+    h->call->state = h->callers_state;
+    if (h->may_lack || !name_lacking(h, names)) {
+        return h->then(h->call, plan);
+    }
+    return kl_object_refuse(h->call, KL_NOT_ALLOWED, "with_access",
+                            "revoked certificates could become valid again; retry if a region was "
+                            "down, or use --with-access and revoke them again; these CAs may lack "
+                            "revocations: %s",
+                            names);
 }
 
 static enum kl_status next_step(struct kl_inheritance *h, struct kl_plan *plan)
@@ -584,15 +611,15 @@ static enum kl_status next_step(struct kl_inheritance *h, struct kl_plan *plan)
             return st;
         }
     }
-    call->state = h->callers_state;
-    return h->then(call, plan);
+    return finish(h, plan);
 }
 
-enum kl_status kl_inheritance_plan(struct kl_inheritance *h, kl_inherited_fn then,
+enum kl_status kl_inheritance_plan(struct kl_inheritance *h, bool may_lack, kl_inherited_fn then,
                                    struct kl_plan *plan)
 {
     struct kl_call *call = h->call;
 
+    h->may_lack = may_lack;
     h->then = then;
     h->callers_state = call->state;
     call->state = h;

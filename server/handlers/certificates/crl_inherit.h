@@ -6,7 +6,8 @@
  * copy. The missing ones are stored in the target vault as Crls.inherited, where they wait like
  * those of a purged CA. The CA thus never serves a list without them.
  *
- * A restore must work while a region is lost, so a failed search only marks the CA as lacking.
+ * A CA may lack revocations if its original is gone, a group does not answer, or they do not fit.
+ * Its restore then needs the user's consent.
  */
 #ifndef KL_HANDLERS_CERTIFICATES_CRL_INHERIT_H
 #define KL_HANDLERS_CERTIFICATES_CRL_INHERIT_H
@@ -30,9 +31,10 @@ KL_MUST_USE enum kl_status kl_inheritance_add_key(struct kl_inheritance *h,
 KL_MUST_USE enum kl_status kl_inheritance_add_vault(struct kl_inheritance *h,
                                                     struct kl_bytes staged_id);
 
-/* Plans the steps that find and store the revocations, and continues with `then`. */
-KL_MUST_USE enum kl_status kl_inheritance_plan(struct kl_inheritance *h, kl_inherited_fn then,
-                                               struct kl_plan *plan);
+/* Plans the steps that find and store the revocations, and continues with `then`. Unless may_lack is
+ * set, a CA that may lack revocations ends the call with KL_NOT_ALLOWED instead. */
+KL_MUST_USE enum kl_status kl_inheritance_plan(struct kl_inheritance *h, bool may_lack,
+                                               kl_inherited_fn then, struct kl_plan *plan);
 /* Returns the names of the CAs that may lack revocations, or "", and logs them when the call ends.
  * Without kl_inheritance_plan(), these are all CAs. */
 char *kl_inheritance_report(const struct kl_inheritance *h);

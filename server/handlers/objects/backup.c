@@ -311,6 +311,16 @@ static enum kl_status propose_commit(struct kl_call *call, struct kl_plan *plan)
     return kl_plan_propose(call, &command, false, restore_done, plan);
 }
 
+/* Gives a CA its later revocations, and then commits. Only Certificates.Restore restores a CA. */
+static enum kl_status plan_ca(struct kl_call *call, struct kl_plan *plan)
+{
+    const Kluis__V1__CertificateRestoreRequest *req = (const void *)call->request;
+    const struct restore *state = call->state;
+
+    assert(call->route->method == KL_RPC(Certificates, Restore));
+    return kl_inheritance_plan(state->inheritance, req->with_access, propose_commit, plan);
+}
+
 /* Reads the next version from the blob, and encrypts it under the new object key. Returns
  * KL_NOT_FOUND after the last version. */
 static enum kl_status encrypt_next_version(struct kl_call *call, struct kl_buf *plain,
@@ -396,9 +406,7 @@ static enum kl_status propose_next(struct kl_call *call, struct kl_plan *plan)
         return st;
     }
     if (op.n_versions == 0) {
-        return state->inheritance == NULL
-                   ? propose_commit(call, plan)
-                   : kl_inheritance_plan(state->inheritance, propose_commit, plan);
+        return state->inheritance == NULL ? propose_commit(call, plan) : plan_ca(call, plan);
     }
     state->staged += (uint32_t)op.n_versions;
     op.vault_id = state->vault->vault_id;

@@ -107,6 +107,21 @@ def a_copy_is_as_strict_as_its_original(c):
     assert access(c, "strict") == ({}, "Deny", ["127.0.0.1"])
 
 
+def leaving_rbac_withdraws_the_roles(c):
+    c.kluis("vault create --name roles --enable-rbac-authorization true")
+    for n in range(24):
+        c.kluis(f"secret set --vault-name roles --name s{n} --value", "x" * 25000)
+    c.kluis("vault backup --name roles --file roles.vault")
+    Path("cut.vault").write_bytes(Path("roles.vault").read_bytes()[:-1])
+    fails(c, "vault restore --file cut.vault --name begun", 7, "the file ends")
+    c.kluis("vault update --name roles --enable-rbac-authorization false")
+    for command in "vault restore --name begun --file", "vault restore --name revived --file", "backup rehearse":
+        fails(c, f"{command} roles.vault", CONFLICT, "no longer uses RBAC")
+    assert not c.succeeds("vault show --name revived") and c.kluis("secret list --vault-name begun") == []
+    for name in "begun", "revived":
+        assert c.kluis(f"vault restore --file roles.vault --name {name} --with-access")["properties"]["enableRbacAuthorization"]
+
+
 def a_lost_original_may_have_been_stricter(c):
     c.kluis("vault create --name open")
     c.kluis("vault backup --name open --file open.vault")
@@ -384,7 +399,8 @@ def main():
         cluster.create()
         cluster.lead(1)
         for test in (a_restore_grants_nothing_that_was_withdrawn, a_withdrawal_during_a_restore_counts,
-                     a_copy_is_as_strict_as_its_original, a_lost_original_may_have_been_stricter,
+                     a_copy_is_as_strict_as_its_original, leaving_rbac_withdraws_the_roles,
+                     a_lost_original_may_have_been_stricter,
                      an_outdated_etag_fails, a_put_is_one_write, concurrent_patches_all_stay, outdated_previous_values_fail,
                      a_new_version_replaces_only_the_settings_that_were_read, rules_restrict,
                      a_put_that_may_not_change_policies_changes_nothing, leaving_rbac_revives_no_replaced_policy):

@@ -11,8 +11,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from certificates.test_revocation import LEAF, Pki, public_key  # noqa: E402
 from three_nodes import NODES, SUBSCRIPTION, until  # noqa: E402
 
-CONFLICT = 4
-LACKS = "may lack revocations"
+CONFLICT, REFUSED = 4, 5
 
 
 def expect(cluster, code, command):
@@ -59,12 +58,17 @@ def test_namesakes(cluster):
 
 def test_revocations(cluster):
     def restore(vault, alone=False):
-        """Returns whether the command warned, and the serial numbers in the first list that is served."""
-        if alone:
-            cluster.kluis(f"vault create --name {vault}")
-        said = expect(cluster, 0, f"certificate restore --vault-name {vault} --file root.blob" if alone else
-                      f"vault restore --name {vault} --file pki.vault --with-access")
-        return LACKS in said, set(re.findall(r"Serial Number: (\w+)", cluster.crl(f"/crl/{vault}/root.crl")))
+        """Returns whether the restore needed consent, and the serial numbers in the first list that is served."""
+        until("the name", lambda: cluster.succeeds(f"vault create --name {vault} --enable-rbac-authorization true"))
+        command = (f"certificate restore --vault-name {vault} --file root.blob" if alone else
+                   f"vault restore --name {vault} --file pki.vault")
+        done = cluster.attempt(command)
+        if done.returncode != 0:
+            assert done.returncode == (REFUSED if alone else CONFLICT), done
+            assert "--with-access" in done.stderr and "may lack revocations: root" in done.stderr, done
+            assert cluster.kluis(f"certificate list --vault-name {vault}") == []
+            assert expect(cluster, 0, f"{command} --with-access") == ""
+        return done.returncode != 0, set(re.findall(r"Serial Number: (\w+)", cluster.crl(f"/crl/{vault}/root.crl")))
 
     Path("leaf.json").write_text(json.dumps(LEAF | {"keyProperties": {"keyType": "EC", "reuseKey": True}}))
     early, late = cluster.issue("early"), cluster.issue("late")
@@ -75,7 +79,7 @@ def test_revocations(cluster):
         cluster.revoke(f"--name {name} --reason keyCompromise")
     cluster.kluis("vault create --name unrelated")
     cluster.kluis("certificate create --vault-name unrelated --name root --policy @ca.json")
-    cluster.kluis(f"certificate revoke --vault-name unrelated --ca root --serial {'4' * 32}")
+    cluster.revoke_unknown("4" * 32, "--vault-name unrelated --ca root")
 
     assert restore("whole") == (False, {early, late})
     assert cluster.crl("/crl/whole/root.crl").count("Key Compromise") == 2
@@ -95,6 +99,41 @@ def test_revocations(cluster):
     assert restore("empty", alone=True) == (True, set())
     assert restore("pki") == (True, {early})
     assert restore("again") == (True, {early})
+
+
+def test_rehearsal(cluster):
+    """A rehearsal needs no consent, although the original has been refilled since the backup."""
+    cluster.kluis("vault create --name refilled")
+    cluster.kluis("certificate create --vault-name refilled --name root --policy @ca.json")
+    cluster.kluis("vault backup --name refilled --file refilled.vault")
+    purge(cluster, "certificate", "--vault-name refilled --name root")
+    cluster.kluis("vault restore --file refilled.vault --with-access")
+    cluster.kluis("backup rehearse refilled.vault")
+    expect(cluster, CONFLICT, "vault restore --file refilled.vault --name unsure")
+    cluster.kluis("vault restore --file refilled.vault --name unsure --with-access")
+
+
+def test_purged_request(cluster):
+    """Requests are purged with their backups after a restore has staged them. A long name is cut when it is deleted."""
+    Path("request.json").write_text(json.dumps(LEAF | {"issuerParameters": {"name": "Unknown"}}))
+    left = ["shop", "shop-2", "x" * 127]
+    for name in left:
+        cluster.kluis(f"certificate create --vault-name again --name {name} --policy @request.json")
+    cluster.kluis("vault backup --name again --file again.vault")
+    # With the CA's original purged, each restore stops after its last part.
+    cluster.kluis("vault create --name holder --enable-rbac-authorization true")
+    cluster.kluis("vault restore --file again.vault --name holder")
+    purge(cluster, "vault", "--name again")
+    for target, name in ("short", left[0]), ("long", left[2]):
+        restore = f"vault restore --file again.vault --name {target}"
+        cluster.kluis(f"vault create --name {target} --enable-rbac-authorization true")
+        expect(cluster, CONFLICT, restore)
+        cluster.kluis(f"certificate pending delete --vault-name holder --name {name}")
+        [kept] = cluster.kluis("certificate list-deleted --vault-name holder")
+        cluster.kluis(f"certificate purge --vault-name holder --name {kept['name']} --with-backups")
+        left.remove(name)
+        cluster.kluis(f"{restore} --with-access")
+        assert [request["name"] for request in cluster.kluis(f"certificate pending list --vault-name {target}")] == left
 
 
 def test_cluster_restore(cluster):
@@ -133,7 +172,7 @@ def test_cluster_restore(cluster):
 def main():
     with Pki(*sys.argv[1:], settings="[region west]\nshards = 2\n") as cluster:
         cluster.prepare()
-        for test in test_namesakes, test_revocations, test_cluster_restore:
+        for test in test_namesakes, test_revocations, test_rehearsal, test_purged_request, test_cluster_restore:
             test(cluster)
 
 

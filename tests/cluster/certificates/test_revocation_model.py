@@ -103,9 +103,11 @@ class Model:
         if reason == "keyCompromise" or (leaf.serial, "keyCompromise") in self.vault.revoked:
             left = self.revoke_same_key(leaf)
             assert done.returncode == 10 or not left or "the entry is stored" in done.stderr, done
-            assert done.returncode != 10 or left, done
-        if done.returncode in (0, 10):
+            assert done.returncode != 10 or left or "the entry is stored" in done.stderr, done
+        if done.stdout:
+            assert done.returncode in (0, 10), done
             return json.loads(done.stdout)
+        assert done.returncode != 0, done
         assert leaf.signer not in self.vault.cas.values() and "the entry is stored" in done.stderr, done
         return None
 
@@ -166,7 +168,7 @@ class Model:
         file, then = self.rng.choice(self.backups)
         self.vault.cas = {}
         if self.rng.random() < 0.7:
-            self.certificate(f"restore --file {file}.blob")
+            self.certificate(f"restore --file {file}.blob --with-access")
             self.vault.cas = dict(then.cas)
         else:
             self.new_ca_key()
@@ -178,7 +180,7 @@ class Model:
         self.pki.kluis("vault purge --name pki")
         until("the vault's name", lambda: self.pki.succeeds("vault create --name pki --enable-rbac-authorization true"))
         self.pki.kluis("vault update --name pki --enable-version-deletion true")
-        self.pki.kluis(f"vault restore --name pki --file {file}.vault")
+        self.pki.kluis(f"vault restore --name pki --file {file}.vault --with-access")
         self.vault = then.copy()
         for serial, reason in sorted(set(self.revoked.items()) - self.vault.revoked):
             leaf = next(leaf for leaf in self.issued if leaf.serial == serial)

@@ -131,14 +131,20 @@ static size_t listed(struct fix *f, const char *vault, int reason)
     return n;
 }
 
-/* Restores the file as a new vault, and checks which CAs are reported as lacking revocations. */
+/* Restores the file as a new vault, and checks which CAs are reported as lacking revocations.
+ * These need consent. */
 static void restore(struct fix *f, const struct kl_buf *file, const char *vault,
                     const char *lacking)
 {
     struct answer a;
 
     make_vault(f, vault, false);
-    a = vault_file_restore(f, file, vault);
+    if (lacking[0] != '\0') {
+        a = vault_file_restore(f, file, vault, false);
+        CHECK_STATUS(a.st, KL_NOT_ALLOWED);
+        answer_free(&a);
+    }
+    a = vault_file_restore(f, file, vault, lacking[0] != '\0');
     CHECK_OK(a.st);
     CHECK_STR(
         ((const Kluis__V1__BackupRestoreResponse *)a.response)->vault->cas_lacking_revocations,
@@ -221,7 +227,7 @@ TEST(inherited, lists_that_are_too_large_to_join_refuse_the_restore)
     ca.name = TEXT("root");
     CHECK_OK(call_status(f, CERTIFICATES "Delete", &ca.base));
     CHECK_OK(call_status(f, CERTIFICATES "Purge", &ca.base));
-    a = vault_file_restore(f, &file, "vault");
+    a = vault_file_restore(f, &file, "vault", true);
     CHECK_STATUS(a.st, KL_NOT_ALLOWED);
     answer_free(&a);
     restore(f, &file, "copy", "");
