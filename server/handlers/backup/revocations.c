@@ -268,18 +268,44 @@ struct staged {
     struct kl_bytes id;
 };
 
-static enum kl_status test_staged_request(const struct kl_node_view *node,
-                                          const struct staged *staged,
-                                          const Kluis__Item__Revocation *r, bool *yes)
-{
-    Kluis__Store__ItemRecord *record = NULL;
-    const enum kl_status st =
-        kl_core_item(staged->view, staged->arena, staged->id, KL_ITEM_REQUEST, r->name, &record);
+/* A search among the staged requests whose names start with `stem`. */
+struct staged_requests {
+    const struct staged *staged;
+    const Kluis__Item__Revocation *revocation;
+    char stem[KL_OBJECT_NAME_MAX + 1];
+    bool found;
+    enum kl_status st;
+};
 
-    if (st != KL_OK) {
-        return st == KL_NOT_FOUND ? KL_OK : st;
+static bool visit_request(void *arg, const Kluis__Store__ItemRecord *record)
+{
+    struct staged_requests *s = arg;
+    const struct request request = {s->staged->arena, s->staged->head, record};
+
+    if (strncasecmp(record->name, s->stem, strlen(s->stem)) != 0) {
+        return false;
     }
-    return test_request(node, &(struct request){staged->arena, staged->head, record}, r, yes);
+    s->st = test_request(NULL, &request, s->revocation, &s->found);
+    return s->st == KL_OK && !s->found;
+}
+
+/* The deletion of a request appends "-request-ID" to its name, and may shorten that name first. */
+static enum kl_status test_staged_requests(const struct staged *staged,
+                                           const Kluis__Item__Revocation *r, bool *yes)
+{
+    const char *end = strcasestr(r->name + 1, "-request-");
+    struct staged_requests s = {.staged = staged, .revocation = r, .st = KL_OK};
+    Kluis__Store__ItemRecord *first = NULL;
+    enum kl_status st;
+
+    (void)snprintf(s.stem, sizeof s.stem, "%.*s",
+                   end == NULL ? KL_OBJECT_NAME_MAX : (int)(end - r->name), r->name);
+    st = kl_core_item(staged->view, staged->arena, staged->id, KL_ITEM_REQUEST, s.stem, &first);
+    if (st == KL_NOT_FOUND || (st == KL_OK && visit_request(&s, first))) {
+        st = kl_core_items(staged->view, staged->id, KL_ITEM_REQUEST, s.stem, visit_request, &s);
+    }
+    *yes = s.found;
+    return st == KL_OK ? s.st : st;
 }
 
 static enum kl_status test_staged(const struct kl_node_view *node, const void *arg,
@@ -300,7 +326,7 @@ static enum kl_status test_staged(const struct kl_node_view *node, const void *a
     if ((st != KL_OK && st != KL_NOT_FOUND) || *yes) {
         return st;
     }
-    return test_staged_request(node, staged, r, yes);
+    return test_staged_requests(staged, r, yes);
 }
 
 enum kl_status kl_staged_revoked(struct kl_call *call, const struct kl_archive *archive,
