@@ -96,29 +96,51 @@ enum {
     SIGNER_AT = KEY_AT - SIGNER_LEN
 };
 
-/* Writes the first n bytes of the fingerprint of a certificate's key. cert may be NULL. */
-static bool put_fingerprint(const X509 *cert, size_t n, uint8_t *out)
+/* Writes the first bytes of the digest of a CA certificate's key. cert may be NULL. */
+static bool put_signer(const X509 *cert, uint8_t out[SIGNER_LEN])
 {
     uint8_t sum[EVP_MAX_MD_SIZE];
     const bool ok = cert != NULL && X509_pubkey_digest(cert, EVP_sha256(), sum, NULL) == 1;
 
     if (ok) {
-        memcpy(out, sum, n);
+        memcpy(out, sum, SIGNER_LEN);
+    }
+    return ok;
+}
+
+/* Writes the fingerprint of a certificate's key. An EC point has several encodings, so it is hashed
+ * in the uncompressed one. cert may be NULL. */
+static bool put_fingerprint(const X509 *cert, uint8_t out[KL_FINGERPRINT_LEN])
+{
+    EVP_PKEY *key = cert == NULL ? NULL : X509_get0_pubkey(cert);
+    uint8_t sum[EVP_MAX_MD_SIZE];
+    uint8_t *point = NULL;
+    bool ok;
+
+    if (key != NULL && EVP_PKEY_is_a(key, "EC")) {
+        const size_t n = EVP_PKEY_get1_encoded_public_key(key, &point);
+
+        ok = n != 0 && EVP_Digest(point, n, sum, NULL, EVP_sha256(), NULL) == 1;
+    } else {
+        ok = cert != NULL && X509_pubkey_digest(cert, EVP_sha256(), sum, NULL) == 1;
+    }
+    OPENSSL_free(point);
+    if (ok) {
+        memcpy(out, sum, KL_FINGERPRINT_LEN);
     }
     return ok;
 }
 
 bool kl_serial_add_keys(const X509 *cert, const X509 *signer, uint8_t serial[KL_SERIAL_LEN])
 {
-    return put_fingerprint(signer, SIGNER_LEN, serial + SIGNER_AT) &&
-           put_fingerprint(cert, KL_FINGERPRINT_LEN, serial + KEY_AT);
+    return put_signer(signer, serial + SIGNER_AT) && put_fingerprint(cert, serial + KEY_AT);
 }
 
 bool kl_serial_is_from(const uint8_t serial[KL_SERIAL_LEN], struct kl_bytes authority)
 {
     X509 *signer = parse(authority);
     uint8_t start[SIGNER_LEN];
-    const bool is = put_fingerprint(signer, sizeof start, start) &&
+    const bool is = put_signer(signer, start) &&
                     memcmp(start, serial + SIGNER_AT, sizeof start) == 0; /* not secret */
 
     X509_free(signer);
@@ -136,7 +158,7 @@ enum kl_status kl_crl_identify(struct kl_bytes certificate, uint8_t serial[KL_SE
 {
     X509 *cert = parse(certificate);
     uint8_t of_key[KL_SERIAL_LEN] = {0}, found[KL_SERIAL_LEN] = {0};
-    const bool ok = put_fingerprint(cert, KL_FINGERPRINT_LEN, of_key + KEY_AT);
+    const bool ok = put_fingerprint(cert, of_key + KEY_AT);
 
     if (ok) {
         *fingerprint = kl_serial_fingerprint(of_key);

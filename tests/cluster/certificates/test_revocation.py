@@ -259,6 +259,7 @@ def revocations_outlive_moves_and_restores(pki):
     pki.kluis("certificate restore --vault-name pki --file root.blob")
     assert serials(pki.crl()) == wanted and pki.verdict("www") == "certificate revoked"
     assert serials(restore_a_copy(pki)) == wanted
+    pki.kluis("vault delete --name copy")
 
 
 def many_keys_have_all_entries(pki, entries=100):
@@ -331,6 +332,19 @@ def a_compromised_key_loses_all_certificates(pki):
     assert elsewhere in json.dumps([e for e in pki.kluis("events --vault-name pki") if e["type"] == "Kluis.CertificateRevoked"])
 
 
+def a_compromised_key_has_no_other_form(pki):
+    pki.issue("point")
+    pki.kluis("secret download --vault-name pki --name point --file point.pfx")
+    pki.revoke("--name point --reason keyCompromise")
+    run("openssl", *"pkcs12 -in point.pfx -passin pass: -nodes -nocerts -out point.key".split())
+    for form in "compressed", "hybrid":
+        run("openssl", *f"ec -in point.key -conv_form {form} -out form.key".split())
+        certificate = run("openssl", *"req -x509 -key form.key -subj /CN=www.example.com".split())
+        Path("form.pem").write_text(Path("form.key").read_text() + certificate)
+        done = pki.attempt(f"certificate import --vault-name pki --name {form} --file form.pem")
+        assert "revoked as compromised" in done.stderr, done
+
+
 def a_revocation_without_a_list_fails(pki):
     """The entry is stored all the same, so it takes effect if the CA's version is restored."""
     ca = "--vault-name pki --name root"
@@ -343,7 +357,7 @@ def a_revocation_without_a_list_fails(pki):
     pki.revoke_unknown("4" * 32)
     pki.kluis(f"certificate version purge {ca} --version {old}")
     pki.revoke(f"--serial {pki.issue('current')}")
-    for replace in f"create {ca} --policy @ca.json", "restore --vault-name pki --file root.backup":
+    for replace in f"create {ca} --policy @ca.json", "restore --vault-name pki --file root.backup --with-access":
         for _ in range(2):
             assert "restore the purged version" in pki.refusal("--ca", "root", "--serial", serial)[1]
         for command in f"delete {ca}", f"purge {ca}", replace:
@@ -402,7 +416,7 @@ def main():
                      each_key_has_its_own_list, no_revocation_is_lost, revocations_outlive_moves_and_restores,
                      the_limits_hold) if long else (
                 a_revocation_by_the_wrong_ca_fails, a_compromised_key_loses_all_certificates,
-                a_revocation_without_a_list_fails, many_keys_have_all_entries):
+                a_compromised_key_has_no_other_form, a_revocation_without_a_list_fails, many_keys_have_all_entries):
             case(pki)
             print(f"ok: {case.__name__}", flush=True)
         programs = pki.kluisd_path, pki.kluis_path
