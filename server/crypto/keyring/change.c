@@ -145,7 +145,9 @@ static enum kl_status set_aside(Kluis__Store__KeyringRecord *record, uint64_t no
     }
     older[n]->wrapped = record->wrapped_geography_root;
     older[n]->id = record->geography_root_id;
-    older[n]->replaced_ms = now_ms;
+    /* A clock that was set back must not date the rotation before the reseal that it follows. */
+    older[n]->replaced_ms =
+        record->seal != NULL && record->seal->since_ms > now_ms ? record->seal->since_ms : now_ms;
     record->wrapped_geography_root = record->geography_root_id = (ProtobufCBinaryData){0, NULL};
     return KL_OK;
 }
@@ -196,8 +198,13 @@ static enum kl_status remember(ProtobufCBinaryData **field, size_t *n, size_t ma
 
 static enum kl_status note_retired(Kluis__Store__KeyringRecord *record, struct kl_bytes id)
 {
-    return remember(&record->retired_geography_ids, &record->n_retired_geography_ids,
-                    KL_GEOGRAPHY_RETIRED_MAX, id);
+    /* With a retired key, missed_by_reseal() no longer sees an exposure, so it is stored. */
+    const enum kl_status st =
+        kl_keyring_backup_key_is_exposed(record) ? kl_keyring_note_exposed(record) : KL_OK;
+
+    return st == KL_OK ? remember(&record->retired_geography_ids, &record->n_retired_geography_ids,
+                                  KL_GEOGRAPHY_RETIRED_MAX, id)
+                       : st;
 }
 
 enum kl_status kl_keyring_drop_geography(Kluis__Store__KeyringRecord *record, struct kl_bytes id)
@@ -394,15 +401,26 @@ bool kl_keyring_went_back(const Kluis__Store__KeyringRecord *record)
 
 enum kl_status kl_keyring_note_exposed(Kluis__Store__KeyringRecord *record)
 {
-    return kl_keyring_backup_key_is_exposed(record)
+    return is_earlier(record, record->geography_root_id)
                ? KL_OK
                : remember(&record->earlier_seal_ids, &record->n_earlier_seal_ids, KL_RESEALS_MAX,
                           view(record->geography_root_id));
 }
 
+/* Returns true if the backup key is older than the last reseal, which releases before 0.20 did not
+ * record. A retired key has no date, and may have been replaced after the reseal. */
+static bool missed_by_reseal(const Kluis__Store__KeyringRecord *record)
+{
+    const size_t n = record->n_older_geography_roots;
+
+    return record->seal != NULL && record->n_earlier_seal_ids != 0 &&
+           record->n_retired_geography_ids == 0 &&
+           (n == 0 || record->older_geography_roots[n - 1]->replaced_ms < record->seal->since_ms);
+}
+
 bool kl_keyring_backup_key_is_exposed(const Kluis__Store__KeyringRecord *record)
 {
-    return is_earlier(record, record->geography_root_id);
+    return is_earlier(record, record->geography_root_id) || missed_by_reseal(record);
 }
 
 void kl_keyring_drop_handovers(Kluis__Store__KeyringRecord *record)

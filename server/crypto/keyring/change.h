@@ -68,7 +68,8 @@ KL_MUST_USE enum kl_status kl_keyring_note_earlier(Kluis__Store__KeyringRecord *
 bool kl_keyring_went_back(const Kluis__Store__KeyringRecord *record);
 /* Records that a replaced seal has protected the current backup key. Needs feature level 12. */
 KL_MUST_USE enum kl_status kl_keyring_note_exposed(Kluis__Store__KeyringRecord *record);
-/* Returns true if that was recorded, and the backup key has not been rotated since. */
+/* Returns true if that was recorded or the dates show it, and the backup key has not been rotated
+ * since. */
 bool kl_keyring_backup_key_is_exposed(const Kluis__Store__KeyringRecord *record);
 void kl_keyring_drop_handovers(Kluis__Store__KeyringRecord *record);
 /* Recovers the latest seal from an earlier one by following the record's handovers. Returns

@@ -241,3 +241,48 @@ TEST(rotation, of_the_backup_key)
     reopen(&f, f.seal);
     fixture_done(&f);
 }
+
+/* Makes a keyring that a release before 0.20 has resealed at the time 100, after a rotation. */
+static void reseal_alone(struct fixture *f)
+{
+    static const uint8_t key[KL_KEY_LEN] = {9};
+    struct kl_seal_description to = {.provider = KL_SEAL_FILE, .now_ms = 100};
+
+    fixture_init(f, NULL);
+    CHECK_OK(kl_keyring_add_geography(f->record, f->seal, &kl_real_entropy, NULL, 5));
+    CHECK(!kl_keyring_backup_key_is_exposed(f->record));
+    CHECK_OK(kl_seal_new(key, &to.seal));
+    CHECK_OK(kl_keyring_reseal(f->record, f->seal, &kl_real_entropy, &to));
+    CHECK_OK(kl_keyring_note_earlier(f->record, f->seal));
+    kl_seal_free(f->seal);
+    f->seal = to.seal;
+}
+
+static void retire_oldest(struct fixture *f)
+{
+    const ProtobufCBinaryData id = f->record->older_geography_roots[0]->id;
+
+    CHECK_OK(kl_keyring_drop_geography(f->record, kl_bytes_of(id.data, id.len)));
+}
+
+/* Only a rotation ends the exposure, even with a clock that is behind, and retiring keys has no
+ * effect on it. */
+TEST(rotation, ends_the_exposure_by_an_earlier_reseal)
+{
+    for (int retires = 0; retires < 2; retires++) {
+        struct fixture f;
+
+        reseal_alone(&f);
+        if (retires) {
+            retire_oldest(&f);
+        }
+        CHECK(kl_keyring_backup_key_is_exposed(f.record));
+        CHECK_OK(kl_keyring_add_geography(f.record, f.seal, &kl_real_entropy, NULL, 50));
+        while (f.record->n_older_geography_roots != 0) {
+            CHECK(!kl_keyring_backup_key_is_exposed(f.record));
+            retire_oldest(&f);
+        }
+        CHECK(!kl_keyring_backup_key_is_exposed(f.record));
+        fixture_done(&f);
+    }
+}
