@@ -601,7 +601,8 @@ static enum kl_status delete_completed(struct kl_call *call, struct kl_plan *pla
     return st == KL_OK ? kl_plan_propose(call, &command, false, kl_item_done, plan) : st;
 }
 
-/* Tells the caller where the request stays, unless apply will drop it (core/apply/pending.h). */
+/* Tells the caller where the request stays, unless apply will drop it (core/apply/pending.h).
+ * Below feature level 20, apply destroys its key, so a vault that restricts purges refuses. */
 static enum kl_status name_kept_request(struct kl_call *call, const struct kl_item *item)
 {
     const Kluis__Item__CertificateRequest *value = (const void *)item->value;
@@ -611,13 +612,18 @@ static enum kl_status name_kept_request(struct kl_call *call, const struct kl_it
     uint32_t level = KL_LEVEL_1;
     enum kl_status st = kl_call_level(call, &level);
 
-    if (st != KL_OK || level < KL_LEVEL_20 || value->key == NULL) {
+    if (st != KL_OK || value->key == NULL) {
         return st;
     }
     st = kl_certificate_read_current(call, &now);
     if (st != KL_OK || (now.version != NULL && now.version->meta->key != NULL &&
                         kl_key_part_eq(now.version->meta->key, value->key))) {
         return st;
+    }
+    if (level < KL_LEVEL_20) {
+        return item->vault->purge_protection || item->vault->purge_approvals != 0
+                   ? kl_call_needs_level(call, KL_LEVEL_20)
+                   : KL_OK;
     }
     kl_core_kept_request_name(item->record, name);
     (void)snprintf(text, sizeof text,

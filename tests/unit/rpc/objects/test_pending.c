@@ -79,8 +79,8 @@ TEST(pending, purge_protection_keeps_the_key)
     struct fix *f = with_request(KL_LEVEL_12);
     struct delayed late;
 
-    protect(f, true, 0);
     late = plan(f, CERTIFICATES "DeleteRequest");
+    protect(f, true, 0);
     CHECK_OK(ask(f, CERTIFICATES "Delete"));
     CHECK_STATUS(delayed_status(&late), KL_NOT_FOUND);
     CHECK_STATUS(ask(f, CERTIFICATES "Purge"), KL_PURGE_PROTECTED);
@@ -160,6 +160,18 @@ TEST(pending, deleted_request_is_kept)
     CHECK_OK(web_create(f, &policy)); /* The name is free at once. */
     check_kept(f, &before);
     fix_free(f);
+}
+
+TEST(pending, protected_request_is_not_destroyed_below_level_20)
+{
+    for (int approvals = 0; approvals < 2; approvals++) {
+        struct fix *f = with_request(KL_LEVEL_19);
+
+        protect(f, !approvals, approvals ? 2 : 0);
+        CHECK_STATUS(ask(f, CERTIFICATES "DeleteRequest"), KL_QUORUM);
+        web_merge(f, "DNS:web");
+        fix_free(f);
+    }
 }
 
 /* The level at which the deletion is applied decides, not the one at which it was planned. */
