@@ -206,12 +206,31 @@ static char *name_files(const struct slot *s, uint64_t last_backup_ms)
     return variable;
 }
 
+/* Reads the revision of the keyring. Returns false if that fails. */
+static bool read_revision(const struct kl_node_view *view, uint64_t *revision)
+{
+    struct kl_group *metadata = view->group(view->ctx, 0);
+    Kluis__Store__KeyringRecord *record = NULL;
+    struct kl_read read;
+    enum kl_status st = metadata == NULL ? KL_UNAVAILABLE : kl_group_read_local(metadata, &read);
+
+    if (st == KL_OK) {
+        st = kl_core_keyring(&read.view, NULL, &record);
+        kl_group_read_local_end(metadata, &read);
+    }
+    *revision = st == KL_OK ? record->revision : 0;
+    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
+    return st == KL_OK;
+}
+
 /* Runs `kluis backup run` into backup_dir, or else backup_command with the vault name and `keep`.
  * `keep` is the number of backup files to retain; 0 retains all. */
 static bool run_backup(const struct slot *s, uint32_t keep, uint64_t last_backup_ms,
                        char reason[REASON_LEN])
 {
     char *files = keep == 0 || has_command(s) ? NULL : name_files(s, last_backup_ms);
+    uint64_t before = 0, after = 0;
+    const bool known = read_revision(s->b->options.view, &before);
     bool ok;
     char number[16] = "";
     const char *const own[ARGS_MAX + 1] = {s->settings.command, s->due.vault, number};
@@ -227,6 +246,11 @@ static bool run_backup(const struct slot *s, uint32_t keep, uint64_t last_backup
     ok = run_program(s->b, &s->settings, has_command(s) ? own : ours, files, KL_BACKUP_TOKEN_MS,
                      reason);
     kl_free(files);
+    /* A reseal ends the program's token, so the program itself can only blame that. */
+    if (!ok && known && read_revision(s->b->options.view, &after) && after != before) {
+        (void)snprintf(reason, REASON_LEN,
+                       "the seal or a key of the cluster changed during the backup");
+    }
     return ok;
 }
 
@@ -424,7 +448,8 @@ static void conclude(struct slot *s, uint64_t before_ms, bool ok, const char *re
     const uint64_t soon_ms = calendar_ms(b, s->due.group) + AGAIN_MS;
     const bool made = vault != NULL && vault->backup_ms > before_ms;
 
-    if (made) {
+    /* After a failure that leaves the backup due, the new backup may be one that was made by hand. */
+    if (made && (ok || !is_due(&s->due, vault))) {
         (void)pthread_mutex_lock(&b->lock);
         b->made++;
         (void)pthread_mutex_unlock(&b->lock);
@@ -532,22 +557,6 @@ static bool find_scheduled(struct kl_group *group, struct search *search)
 }
 
 /* ---- the recovery file ---- */
-
-static bool read_revision(const struct kl_node_view *view, uint64_t *revision)
-{
-    struct kl_group *metadata = view->group(view->ctx, 0);
-    Kluis__Store__KeyringRecord *record = NULL;
-    struct kl_read read;
-    enum kl_status st = metadata == NULL ? KL_UNAVAILABLE : kl_group_read_local(metadata, &read);
-
-    if (st == KL_OK) {
-        st = kl_core_keyring(&read.view, NULL, &record);
-        kl_group_read_local_end(metadata, &read);
-    }
-    *revision = st == KL_OK ? record->revision : 0;
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
-    return st == KL_OK;
-}
 
 /* Writes the recovery file if a vault held here has a schedule. Returns false on failure. */
 static bool write_recovery(const struct refresher *r, char reason[REASON_LEN])

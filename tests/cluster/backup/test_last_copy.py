@@ -198,6 +198,20 @@ def a_failure_stays_until_the_job_succeeds(c):
     until("the next due time", lambda: c.properties("job")["backupSchedule"]["next"] > later)
 
 
+def a_reseal_is_the_cause_of_a_failure(c):
+    """A backup by hand in the meantime does not count as the scheduled one."""
+    c.new_vault("resealed")
+    c.kluisd("--make-seal", "new-seal")
+    Path("seal.proof").write_text(c.kluisd("--operator-token", "seal"))
+    c.schedule("resealed", "touch begun; while [ -e begun ]; do sleep 0.1; done; kluis backup run resealed -d resealed")
+    until("the program", Path("begun").exists)
+    c.back_up("resealed -d resealed")
+    c.kluis("operator reseal --provider file --file new-seal --proof-file seal.proof")
+    Path("begun").unlink()
+    assert "the seal or a key" in str(until("the failure", lambda: c.failure("resealed")))
+    assert not any("backup was made vault=resealed" in Path(f"n{n}.log").read_text() for n in NODES)
+
+
 def a_restored_cluster_is_another(c):
     def save(vault, name):
         c.kluis(f"vault backup --name {vault} --file {name}.vault")
@@ -231,7 +245,7 @@ def a_restored_cluster_is_another(c):
 # The recovery leaves one node, which the later tests restart.
 TESTS = [an_empty_run_says_so, no_file_is_replaced, only_proven_files_count, a_schedule_keeps_its_promise,
          a_retired_key_does_not_count, a_recovered_cluster_is_another, a_failure_stays_until_the_job_succeeds,
-         a_restored_cluster_is_another]
+         a_restored_cluster_is_another, a_reseal_is_the_cause_of_a_failure]
 
 
 def main():
