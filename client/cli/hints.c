@@ -258,6 +258,11 @@ const char *kl_cli_find_hint(const struct kl_cli *cli, enum kluis_status status,
     if (status == KLUIS_EXHAUSTED && strcmp(field, "client_id") == 0) {
         return KL_CLI_THROTTLED_HINT;
     }
+    if (status == KLUIS_QUORUM && strcmp(field, "level") == 0) {
+        return "upgrade all nodes, then run kluis cluster upgrade; kluis cluster status shows "
+               "their "
+               "releases";
+    }
     if (hint == NULL && (status == KLUIS_UNAUTHENTICATED || status == KLUIS_FORBIDDEN)) {
         hint = token_hint(cli, status);
     }

@@ -23,6 +23,11 @@ static void fail_on_name(struct fake_call *c)
     fake_field(c, KL_INVALID_ARGUMENT, "name", "the name is too long");
 }
 
+static void fail_on_level(struct fake_call *c)
+{
+    fake_field(c, KL_QUORUM, "level", "this operation needs level 20");
+}
+
 static struct run run_against(fake_fn answer, const char *line)
 {
     struct stage s;
@@ -41,6 +46,14 @@ static struct run run_failing(enum kl_status status, const char *reason, const c
     scripted.reason = reason;
     scripted.message = message;
     return run_against(fail_as_scripted, line);
+}
+
+TEST(cli_errors, a_missing_level_needs_an_upgrade)
+{
+    struct run r = run_against(fail_on_level, SHOW);
+
+    CHECK(strstr(r.err, "hint: upgrade all nodes") != NULL);
+    run_free(&r);
 }
 
 /* Checks that standard output is empty, and that the last line of standard error is a JSON error
