@@ -300,6 +300,8 @@ struct kluis_blob {
     uint8_t *recovery_file;
     size_t recovery_file_len;
     bool key_saved; /* The backup carries its key, or the cluster knows of an outside copy. */
+    /* The certificate has a signing request with a key of its own, which `data` lacks. */
+    bool request_left_out;
 };
 
 /* Wipes and frees the backup of an object. Accepts NULL. */

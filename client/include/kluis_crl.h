@@ -30,6 +30,10 @@ struct kluis_crl_entry {
     const char *same_key_details;
     /* How many other unexpired versions with that key are revoked now. */
     uint32_t same_key_revoked;
+    /* Another vault with a copy of the authority whose lists lack the entry, or "". Repeat the
+     * revocation there. */
+    const char *copy_vault;
+    bool copies_unknown; /* A Raft group did not answer, so there may be such a vault. */
 };
 
 /* Frees an entry. Accepts NULL. */

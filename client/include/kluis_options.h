@@ -57,7 +57,8 @@ KLUIS_API enum kluis_status kluis_open_with(const struct kluis_open_options *opt
 #define KLUIS_CALL_CA UINT64_C(32)
 /* Makes kluis_vault_restore_ex() give a new vault all access policies and firewall rules of the
  * backup, including those that were withdrawn since. Also lets that function and
- * kluis_certificate_restore_ex() restore a CA that may lack the revocations since its backup. */
+ * kluis_certificate_restore_ex() undo later withdrawals in a CA: its revocations, the DNS names of
+ * its issuers, and the keys that it knows to be compromised. */
 #define KLUIS_CALL_WITH_ACCESS UINT64_C(4096)
 
 /*

@@ -94,6 +94,11 @@ int kl_cli_object_backup(struct kl_cli *cli)
     if (code == KL_CLI_OK) {
         code = deliver(cli, path, blob);
     }
+    if (code == KL_CLI_OK && blob->request_left_out) {
+        code = kl_cli_complain(cli, KL_CLI_PARTIAL,
+                               "the backup lacks the certificate's pending request and its private "
+                               "key; merge or delete the request first, or use kluis vault backup");
+    }
     kluis_blob_free(blob);
     return code;
 }

@@ -23,6 +23,25 @@ static int report_same_key(struct kl_cli *cli, const struct kluis_crl_entry *ent
                            (unsigned)entry->same_key_versions, entry->same_key_details);
 }
 
+/* Reports a copy of the CA that lacks the entry, and returns the exit code. */
+static int report_copies(struct kl_cli *cli, const struct kluis_crl_entry *entry)
+{
+    if (entry->copy_vault[0] != '\0') {
+        return kl_cli_complain(cli, KL_CLI_PARTIAL,
+                               "the vault %s has a copy of this CA, whose list lacks the "
+                               "revocation; repeat it there with --serial %s --reason %s, or "
+                               "delete that copy",
+                               entry->copy_vault, entry->serial, entry->reason);
+    }
+    if (!entry->copies_unknown) {
+        return KL_CLI_OK;
+    }
+    return kl_cli_complain(cli, KL_CLI_PARTIAL,
+                           "this CA's list has the entry, but a Raft group did not answer whether "
+                           "another vault has a copy of the CA; repeat this command when kluis "
+                           "cluster status shows a leader for each group");
+}
+
 int kl_cli_certificate_revoke(struct kl_cli *cli)
 {
     static const struct kl_cli_column rows[] = {
@@ -59,6 +78,7 @@ int kl_cli_certificate_revoke(struct kl_cli *cli)
             "number and --ca",
             ca);
     }
+    code = report_copies(cli, entry) == KL_CLI_OK ? code : KL_CLI_PARTIAL;
     result = kl_cli_must(json_pack("{s:o,s:o,s:o}", "serialNumber", kl_cli_text(entry->serial),
                                    "reason", kl_cli_text(entry->reason), "revoked",
                                    kl_cli_date(entry->revoked_s)));

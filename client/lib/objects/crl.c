@@ -20,7 +20,9 @@ static enum kl_status entry_take(ProtobufCMessage **response, struct kluis_crl_e
                                       .same_key_versions = r->same_key_versions,
                                       .unknown_signer = r->unknown_signer != 0,
                                       .same_key_details = r->same_key_details,
-                                      .same_key_revoked = r->same_key_revoked};
+                                      .same_key_revoked = r->same_key_revoked,
+                                      .copy_vault = r->copy_vault,
+                                      .copies_unknown = r->copies_unknown != 0};
     *out = entry;
     return KL_OK;
 }

@@ -255,7 +255,9 @@ enum kluis_status kl_object_list(struct kluis_client *client, enum kl_object_cal
 
 /* ---------------------------------------------------------------- backup, restore */
 
-static enum kl_status blob_out(Kluis__V1__SecretBackupResponse *response, struct kluis_blob **out)
+/* The responses of the other kinds lack only request_left_out. */
+static enum kl_status blob_out(Kluis__V1__CertificateBackupResponse *response,
+                               struct kluis_blob **out)
 {
     struct kluis_blob *blob = kl_calloc(1, sizeof *blob);
 
@@ -269,6 +271,7 @@ static enum kl_status blob_out(Kluis__V1__SecretBackupResponse *response, struct
     blob->recovery_file = response->recovery_file.data;
     blob->recovery_file_len = response->recovery_file.len;
     blob->key_saved = response->key_saved;
+    blob->request_left_out = response->request_left_out;
     response->recovery_file = (ProtobufCBinaryData){0, NULL};
     *out = blob;
     return KL_OK;
@@ -292,11 +295,11 @@ enum kluis_status kl_object_backup(struct kluis_client *client, const struct kl_
     request = request_of(KL_OBJECT_BACKUP, object, timeout_ms);
     st = pack_named(&request, object);
     if (st == KL_OK) {
-        st = kl_request_run(client, &request, &kluis__v1__secret_backup_response__descriptor,
+        st = kl_request_run(client, &request, &kluis__v1__certificate_backup_response__descriptor,
                             &response);
     }
     if (st == KL_OK) {
-        st = blob_out((Kluis__V1__SecretBackupResponse *)response, out);
+        st = blob_out((Kluis__V1__CertificateBackupResponse *)response, out);
     }
     kl_pb_wipe_free(response, &kl_pb_allocator);
     kl_buf_wipe(&request.payload);

@@ -78,6 +78,8 @@ KL_MUST_USE enum kl_status kl_restore_check_protection(struct kl_call *call,
                                                        const Kluis__Store__VaultRecord *target,
                                                        bool scratch);
 
+/* Returns true for the temporary vault of a rehearsal, to whose lists no certificate points. */
+bool kl_restore_is_rehearsal(const Kluis__Store__VaultRecord *vault);
 /* Returns true if `target` is the backed-up vault. A backup from before release 0.20 holds no id,
  * but two vaults of one name cannot have been created in the same millisecond. */
 bool kl_restore_is_original(const Kluis__Store__VaultRecord *source,

@@ -95,12 +95,18 @@ enum kl_status kl_original_plan(struct kl_call *call, const Kluis__Store__Restor
     return st;
 }
 
-/* ---- roles and access policies ---- */
-
-enum kl_status kl_original_check_roles(struct kl_call *call, const struct kl_original *original,
-                                       const Kluis__Store__VaultRecord *copy)
+enum kl_status kl_original_check(struct kl_call *call, const struct kl_original *original,
+                                 const Kluis__Store__VaultRecord *copy)
 {
-    if (original->vault == NULL || original->vault->role_based || !copy->role_based) {
+    /* A backup without restrictions is no exception, because the original may have gained some. */
+    if (original->vault == NULL) {
+        return kl_call_field(call, KL_NOT_ALLOWED, "with_access",
+                             "the backed-up vault is not in this cluster, so it is unknown which "
+                             "access it has withdrawn and which certificates it has revoked; use "
+                             "--with-access for the state of the backup, or create the target "
+                             "vault first");
+    }
+    if (original->vault->role_based || !copy->role_based) {
         return KL_OK;
     }
     return kl_call_field(call, KL_NOT_ALLOWED, "with_access",
@@ -108,6 +114,8 @@ enum kl_status kl_original_check_roles(struct kl_call *call, const struct kl_ori
                          "of roles at the resource group or above would regain access; check those "
                          "roles, and use --with-access");
 }
+
+/* ---- access policies ---- */
 
 /* Concurrent writers can exceed the limit of access policies slightly (guards.h). */
 enum { POLICIES_MAX = 2 * KL_ACCESS_POLICIES_MAX };

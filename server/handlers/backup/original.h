@@ -22,11 +22,11 @@ KL_MUST_USE enum kl_status kl_original_plan(struct kl_call *call,
                                             const Kluis__Store__RestoreSource *source,
                                             kl_original_fn then, struct kl_plan *plan);
 
-/* Refuses a copy that uses RBAC if the original has switched to access policies. That withdrew the
- * access of all role holders, and those with a role above the vault would regain it. */
-KL_MUST_USE enum kl_status kl_original_check_roles(struct kl_call *call,
-                                                   const struct kl_original *original,
-                                                   const Kluis__Store__VaultRecord *copy);
+/* Refuses a copy whose access cannot be limited to that of the original. Either the original is
+ * gone, or it has left RBAC, and the holders of roles above the vault would regain access. */
+KL_MUST_USE enum kl_status kl_original_check(struct kl_call *call,
+                                             const struct kl_original *original,
+                                             const Kluis__Store__VaultRecord *copy);
 
 /* Adds the access policies of the vault with this id to the response of Internal.ShowVault. */
 KL_MUST_USE enum kl_status kl_original_show_policies(struct kl_call *call, struct kl_bytes vault_id,

@@ -16,6 +16,7 @@
 #include "server/handlers/backup/original.h"
 #include "server/handlers/backup/revocations.h"
 #include "server/handlers/certificates/crl_inherit.h"
+#include "server/handlers/certificates/restored_keys.h"
 #include "server/handlers/objects/objects.h"
 #include "server/handlers/vaults/written.h"
 
@@ -232,7 +233,7 @@ static bool is_scratch(const Kluis__Store__VaultRecord *vault)
            vault->purge_approvals == 0;
 }
 
-static bool is_rehearsal(const Kluis__Store__VaultRecord *vault)
+bool kl_restore_is_rehearsal(const Kluis__Store__VaultRecord *vault)
 {
     return is_scratch(vault) && strncmp(vault->name, REHEARSAL, strlen(REHEARSAL)) == 0;
 }
@@ -339,7 +340,7 @@ static enum kl_status check_protection(struct kl_call *call,
     if (source == NULL) {
         return malformed(call, "the vault's settings are missing from the backup");
     }
-    if (source->role_based && !target->role_based && is_rehearsal(target)) {
+    if (source->role_based && !target->role_based && kl_restore_is_rehearsal(target)) {
         return kl_call_field(call, KL_NOT_ALLOWED, "vault",
                              "the backup is of a vault that uses RBAC, and earlier releases "
                              "rehearse in a vault that does not: upgrade the kluis command");
@@ -476,19 +477,19 @@ static enum kl_status narrow(struct kl_call *call, struct kl_original original,
 {
     const Kluis__V1__BackupRestoreRequest *req = (const void *)call->request;
     const struct restore *r = call->state;
-    enum kl_status st =
-        req->with_access ? KL_OK : kl_original_check_roles(call, &original, r->vault);
+    enum kl_status st = req->with_access ? KL_OK : kl_original_check(call, &original, r->vault);
 
-    if (st == KL_OK && original.vault != NULL) {
-        st = kl_original_narrow_firewall(call->arena, &original, r->vault->firewall,
-                                         &op->narrowed_firewall);
-        /* A switch to RBAC withdraws all access policies. */
-        if (original.vault->role_based && !r->vault->role_based) {
-            original.n_policies = 0;
-        }
+    if (st != KL_OK || original.vault == NULL) {
+        return st;
     }
+    st = kl_original_narrow_firewall(call->arena, &original, r->vault->firewall,
+                                     &op->narrowed_firewall);
     if (st != KL_OK) {
         return st;
+    }
+    /* A switch to RBAC withdraws all access policies. */
+    if (original.vault->role_based && !r->vault->role_based) {
+        original.n_policies = 0;
     }
     return kl_original_narrow_policies(call->arena, &original, &r->policies, op);
 }
@@ -514,10 +515,25 @@ static enum kl_status propose_swap(struct kl_call *call, const struct kl_origina
     return kl_plan_propose(call, &command, false, swapped, plan);
 }
 
+/* Returns true if the restore may undo later withdrawals in the vault's CAs. */
+static bool may_undo(const struct kl_call *call, const struct restore *r)
+{
+    const Kluis__V1__BackupRestoreRequest *req = (const void *)call->request;
+
+    return req->with_access || kl_restore_is_rehearsal(r->vault);
+}
+
 static enum kl_status plan_swap(struct kl_call *call, struct kl_plan *plan)
 {
     const struct restore *r = call->state;
+    const enum kl_status st = may_undo(call, r)
+                                  ? KL_OK
+                                  : kl_restored_keys_check(call, kl_pb_view(r->vault->vault_id),
+                                                           kl_bytes_of(r->staged_id, KL_ID_LEN));
 
+    if (st != KL_OK) {
+        return st;
+    }
     return is_new_vault(r) && !r->vault->restore_source->with_access
                ? kl_original_plan(call, r->vault->restore_source, propose_swap, plan)
                : propose_swap(call, NULL, plan);
@@ -526,17 +542,15 @@ static enum kl_status plan_swap(struct kl_call *call, struct kl_plan *plan)
 /* Plans the steps that end a restore whose parts are all staged. */
 static enum kl_status plan_end(struct kl_call *call, struct kl_plan *plan)
 {
-    const Kluis__V1__BackupRestoreRequest *req = (const void *)call->request;
     struct restore *r = call->state;
-    /* No certificate points to the lists of a rehearsal. */
-    const bool may_lack = req->with_access || is_rehearsal(r->vault);
     const struct kl_bytes id = kl_bytes_of(r->staged_id, KL_ID_LEN);
     enum kl_status st = kl_policy_records_read(call, id, &r->policies);
 
     if (st == KL_OK) {
         st = find_cas(call, id);
     }
-    return st == KL_OK ? kl_inheritance_plan(r->inheritance, may_lack, plan_swap, plan) : st;
+    return st == KL_OK ? kl_inheritance_plan(r->inheritance, may_undo(call, r), plan_swap, plan)
+                       : st;
 }
 
 static enum kl_status staged(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
@@ -802,6 +816,11 @@ static enum kl_status restore(struct kl_call *call, struct kl_plan *plan)
         plan->step = KL_STEP_REPLY;
         st = st == KL_OK ? find_cas(call, kl_pb_view(r->vault->vault_id)) : st;
         return st == KL_OK ? answer_done(call, r->vault) : st;
+    }
+    if (is_new_vault(r) && r->vault->restore_source->with_access && !req->with_access) {
+        return kl_call_field(call, KL_NOT_ALLOWED, "with_access",
+                             "an unfinished restore with --with-access has created this vault with "
+                             "the access of the backup; repeat that option, or give a new name");
     }
     st = kl_restore_fence(call, &r->fence);
     st = st == KL_OK ? read_staged(call, &next) : st;

@@ -139,17 +139,8 @@ static enum kl_status narrow(struct kl_call *call, const struct kl_original *ori
     struct copy *c = call->state;
     Kluis__Store__VaultRecord *v = c->vault;
     const Kluis__Store__VaultRecord *now = original->vault;
-    enum kl_status st;
+    enum kl_status st = kl_original_check(call, original, v);
 
-    /* A backup without restrictions is no exception, because the original may have gained some. */
-    if (now == NULL) {
-        return kl_call_field(call, KL_NOT_ALLOWED, "with_access",
-                             "the backed-up vault is not in this cluster, so it is unknown which "
-                             "access it has withdrawn and which certificates it has revoked; use "
-                             "--with-access for the state of the backup, or create the target "
-                             "vault first");
-    }
-    st = kl_original_check_roles(call, original, v);
     if (st != KL_OK) {
         return st;
     }

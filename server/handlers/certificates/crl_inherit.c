@@ -1,6 +1,7 @@
 /* Carries revocations from other vaults to a restored CA; see crl_inherit.h. */
 #include "server/handlers/certificates/crl_inherit.h"
 
+#include "common/hash.h"
 #include "server/core/move/departed.h"
 #include "server/handlers/backup/revocations.h"
 #include "server/handlers/certificates/authority.h"
@@ -14,7 +15,8 @@ enum {
     AUTHORITIES_MAX = 1024, /* Further CAs of one restore are only counted, as lacking. */
     NAMED_MAX = 10,         /* The most CAs that the report names. */
     NAMES_SIZE = NAMED_MAX * (KL_OBJECT_NAME_MAX + 2) + 32,
-    RESTARTS_MAX = 3, /* How often vault moves may restart the search for one CA. */
+    RESTARTS_MAX = 3,  /* How often vault moves may restart the search for one CA. */
+    GRANTS_MAX = 8192, /* A CA whose issuers have more DNS names counts as changed. */
     COMPROMISED_MAX = 2 * KL_CRL_COMPROMISED_MAX,
     /* These stay below the sizes that VaultSwap accepts (server/core/apply/stage.c). */
     ITEM_BYTES_MAX = 220 << 10,
@@ -168,12 +170,73 @@ static void drop_news(struct set *s, size_t n)
     s->incomplete = true;
 }
 
+/* ---- the names that a CA signs ---- */
+
+/* The hashes of FindRevocationsRequest.grants. */
+struct grants {
+    struct kl_arena *arena;
+    const char *ca;
+    uint32_t hashes[GRANTS_MAX];
+    size_t n;
+    enum kl_status st;
+};
+
+static bool visit_issuer(void *arg, const Kluis__Store__ItemRecord *item)
+{
+    struct grants *g = arg;
+    const struct kl_arena_mark mark = kl_arena_mark(g->arena);
+    Kluis__Item__Issuer *issuer = NULL;
+
+    g->st = kl_item_unpack(g->arena, item, &issuer);
+    if (g->st == KL_OK && !issuer->disabled && strcasecmp(issuer->ca, g->ca) == 0) {
+        for (size_t i = 0; i < issuer->n_dns_names && g->n < GRANTS_MAX; i++) {
+            const char *name = issuer->dns_names[i];
+
+            g->hashes[g->n++] = kl_hash(kl_hash(KL_HASH_START, item->name, strlen(item->name) + 1),
+                                        name, strlen(name));
+        }
+    }
+    kl_arena_rewind(g->arena, mark);
+    return g->st == KL_OK;
+}
+
+static enum kl_status read_grants(struct kl_arena *arena, const struct kl_view *view,
+                                  struct kl_bytes vault_id, const char *ca, struct grants **out)
+{
+    struct grants *g = kl_arena_alloc(arena, sizeof *g);
+    enum kl_status st;
+
+    if (g == NULL) {
+        return KL_NO_MEMORY;
+    }
+    g->arena = arena;
+    g->ca = ca;
+    *out = g;
+    st = kl_core_items(view, vault_id, KL_ITEM_ISSUER, "", visit_issuer, g);
+    return st == KL_OK ? g->st : st;
+}
+
+static bool has_grants(const struct grants *g, const uint32_t *hashes, size_t n)
+{
+    for (size_t i = 0; i < n; i++) {
+        size_t k = 0;
+
+        while (k < g->n && g->hashes[k] != hashes[i]) {
+            k++;
+        }
+        if (k == g->n) {
+            return false;
+        }
+    }
+    return n < GRANTS_MAX;
+}
+
 /* ---- the search in one group ---- */
 
 struct search {
     const Kluis__V1__FindRevocationsRequest *request;
     struct set *found;
-    bool has_original;
+    bool has_original, withdrawn;
     enum kl_status st;
 };
 
@@ -210,8 +273,17 @@ static enum kl_status search_vault(struct search *s, const Kluis__Store__VaultRe
         return st;
     }
     /* A vault that was created or filled after the backup is itself only a copy. */
-    s->has_original |= kl_vault_tag(vault->name) == req->vault_tag &&
-                       vault->created_ms <= req->backup_ms && vault->restored_ms <= req->backup_ms;
+    if (kl_vault_tag(vault->name) == req->vault_tag && vault->created_ms <= req->backup_ms &&
+        vault->restored_ms <= req->backup_ms) {
+        struct grants *now = NULL;
+
+        st = read_grants(call->arena, view, id, a.name, &now);
+        if (st != KL_OK) {
+            return st;
+        }
+        s->has_original = true;
+        s->withdrawn |= !has_grants(now, req->grants, req->n_grants);
+    }
     return add_crls(s->found, kl_crls_stored(&a));
 }
 
@@ -250,6 +322,7 @@ enum kl_status kl_plan_internal_find_revocations(struct kl_call *call, struct kl
     st = st == KL_OK ? pack_news(s.found, &packed) : st;
     r->revocations = kl_pb_data(packed);
     r->has_original = s.has_original;
+    r->withdrawn = s.withdrawn;
     r->truncated = s.found->incomplete;
     return st == KL_OK ? kl_answer_ok(call, plan) : st;
 }
@@ -275,7 +348,7 @@ struct kl_inheritance {
     size_t n, left_out;
     enum kl_status st; /* The result of a scan's callback. */
 
-    bool may_lack;
+    bool may_undo;
     kl_inherited_fn then;
     void *callers_state;
     uint64_t give_up_us;
@@ -289,6 +362,7 @@ struct kl_inheritance {
     uint64_t since_ms; /* As in FindRevocationsRequest. */
     unsigned restarts;
     struct set *set;
+    struct grants *grants;         /* Those of the backup, or NULL if they need no comparison. */
     Kluis__Store__ItemRecord *own; /* The target's item, or NULL. */
     size_t item_bytes;
 };
@@ -432,6 +506,7 @@ static enum kl_status begin_search(struct kl_inheritance *h)
     h->mark = kl_arena_mark(h->call->arena);
     h->set = set_new(h->call);
     h->own = NULL;
+    h->grants = NULL;
     h->group = 0;
     h->since_ms = kl_clock_wall_ms(h->call->clock);
     h->restarts = 0;
@@ -443,6 +518,9 @@ static enum kl_status begin_search(struct kl_inheritance *h)
     st = read_known(h, &read.view, kl_pb_view(h->target->vault_id), &h->own);
     if (st == KL_OK && h->staged_id.len != 0) {
         st = read_known(h, &read.view, h->staged_id, &staged);
+    }
+    if (st == KL_OK && h->staged_id.len != 0 && !h->may_undo) {
+        st = read_grants(h->call->arena, &read.view, h->staged_id, h->current->name, &h->grants);
     }
     kl_group_read_local_end(h->call->group, &read);
     for (size_t i = 0; i < h->set->n; i++) {
@@ -473,6 +551,13 @@ static enum kl_status answered(struct kl_call *call, enum kl_status status, stru
     if (st == KL_OK) {
         st = kl_arena_unpack(call->arena, &kluis__v1__find_revocations_response__descriptor, packed,
                              &r);
+    }
+    if (st == KL_OK && r->withdrawn) {
+        return kl_object_refuse(call, KL_NOT_ALLOWED, "with_access",
+                                "an issuer in the backup signs a DNS name that the backed-up vault "
+                                "has withdrawn; use --with-access, and then update the issuers of "
+                                "the CA %s",
+                                h->current->name);
     }
     st = st == KL_OK ? add_packed(h->set, r->revocations) : st;
     h->failed[h->group] = st != KL_OK;
@@ -514,6 +599,10 @@ static enum kl_status ask_group(struct kl_inheritance *h, uint64_t now_us, struc
     ask.vault_tag = h->vault_tag;
     ask.backup_ms = h->backup_ms;
     ask.since_ms = h->since_ms;
+    if (h->grants != NULL) {
+        ask.grants = h->grants->hashes;
+        ask.n_grants = h->grants->n;
+    }
     st = kl_plan_remote(KL_RPC(Internal, FindRevocations), h->group, &ask.base, answered, plan);
     /* A group that hangs leaves time for the others. */
     plan->give_up_us = now_us + (h->give_up_us - now_us) / 2;
@@ -562,7 +651,7 @@ static enum kl_status end_search(struct kl_inheritance *h, struct kl_plan *plan,
     if (st == KL_OK && news.len != 0) {
         h->vault_bytes += news.len + (h->own == NULL ? h->item_bytes : 0);
         /* A CA that is going to be refused leaves nothing in the target. */
-        *planned = (h->may_lack || (h->current->kept && !h->set->incomplete)) &&
+        *planned = (h->may_undo || (h->current->kept && !h->set->incomplete)) &&
                    level >= KL_LEVEL_18 && h->item_bytes + news.len <= ITEM_BYTES_MAX &&
                    h->vault_bytes <= VAULT_BYTES_MAX;
         h->set->incomplete |= !*planned;
@@ -580,7 +669,7 @@ static enum kl_status finish(const struct kl_inheritance *h, struct kl_plan *pla
     char names[NAMES_SIZE] = "";
 
     h->call->state = h->callers_state;
-    if (h->may_lack || !name_lacking(h, names)) {
+    if (h->may_undo || !name_lacking(h, names)) {
         return h->then(h->call, plan);
     }
     return kl_object_refuse(h->call, KL_NOT_ALLOWED, "with_access",
@@ -614,12 +703,12 @@ static enum kl_status next_step(struct kl_inheritance *h, struct kl_plan *plan)
     return finish(h, plan);
 }
 
-enum kl_status kl_inheritance_plan(struct kl_inheritance *h, bool may_lack, kl_inherited_fn then,
+enum kl_status kl_inheritance_plan(struct kl_inheritance *h, bool may_undo, kl_inherited_fn then,
                                    struct kl_plan *plan)
 {
     struct kl_call *call = h->call;
 
-    h->may_lack = may_lack;
+    h->may_undo = may_undo;
     h->then = then;
     h->callers_state = call->state;
     call->state = h;

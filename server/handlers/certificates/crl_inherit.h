@@ -7,7 +7,8 @@
  * those of a purged CA. The CA thus never serves a list without them.
  *
  * A CA may lack revocations if its original is gone, a group does not answer, or they do not fit.
- * Its restore then needs the user's consent.
+ * Its restore then needs the user's consent. So does a vault whose issuers sign a DNS name that the
+ * original no longer signs, which the same search finds out.
  */
 #ifndef KL_HANDLERS_CERTIFICATES_CRL_INHERIT_H
 #define KL_HANDLERS_CERTIFICATES_CRL_INHERIT_H
@@ -31,9 +32,9 @@ KL_MUST_USE enum kl_status kl_inheritance_add_key(struct kl_inheritance *h,
 KL_MUST_USE enum kl_status kl_inheritance_add_vault(struct kl_inheritance *h,
                                                     struct kl_bytes staged_id);
 
-/* Plans the steps that find and store the revocations, and continues with `then`. Unless may_lack is
- * set, a CA that may lack revocations ends the call with KL_NOT_ALLOWED instead. */
-KL_MUST_USE enum kl_status kl_inheritance_plan(struct kl_inheritance *h, bool may_lack,
+/* Plans the steps that find and store the revocations, and continues with `then`. Unless may_undo is
+ * set, a CA that needs consent ends the call with KL_NOT_ALLOWED instead. */
+KL_MUST_USE enum kl_status kl_inheritance_plan(struct kl_inheritance *h, bool may_undo,
                                                kl_inherited_fn then, struct kl_plan *plan);
 /* Returns the names of the CAs that may lack revocations, or "", and logs them when the call ends.
  * Without kl_inheritance_plan(), these are all CAs. */

@@ -3,6 +3,7 @@
 
 #include "server/core/records/events.h"
 #include "server/handlers/certificates/authority.h"
+#include "server/handlers/certificates/copies.h"
 #include "server/handlers/certificates/crl_item.h"
 #include "server/handlers/certificates/same_key.h"
 
@@ -331,6 +332,14 @@ static enum kl_status stored_without_list(struct kl_call *call, enum kl_status s
     return st == KL_OK && plan->step == KL_STEP_REPLY ? report_no_list(call) : st;
 }
 
+static enum kl_status stored_in_lists(struct kl_call *call, enum kl_status status,
+                                      struct kl_bytes packed, struct kl_plan *plan)
+{
+    const enum kl_status st = kl_item_done(call, status, packed, plan);
+
+    return st == KL_OK && plan->step == KL_STEP_REPLY ? kl_copies_plan(call, plan) : st;
+}
+
 /* Fills in the log message and the numbers of the response. */
 static void describe_revocation(struct kl_call *call, struct revocation *r)
 {
@@ -417,13 +426,14 @@ static enum kl_status plan_entry(struct kl_call *call, struct revocation *r, str
     describe_revocation(call, r);
     /* If no version was purged, an unknown signer may be a release before feature level 17. */
     st = r->response->unknown_signer ? has_lost_version(&r->crls, &no_list) : KL_OK;
+    st = st == KL_OK ? kl_copies_describe(&r->crls, &r->revoked.entry) : st;
     if (st != KL_OK) {
         return st;
     }
     plan->step = KL_STEP_REPLY;
     st = r->revoked.entry.reason == KL_CRL_KEY_COMPROMISE
              ? plan_compromise(call, r, news, plan)
-             : plan_lists(r, news, no_list ? stored_without_list : kl_item_done, plan);
+             : plan_lists(r, news, no_list ? stored_without_list : stored_in_lists, plan);
     return st == KL_OK && plan->step == KL_STEP_REPLY && no_list ? report_no_list(call) : st;
 }
 
@@ -432,9 +442,10 @@ enum kl_status kl_plan_certificate_revoke(struct kl_call *call, struct kl_plan *
     const Kluis__V1__CertificateRevokeRequest *req = (const void *)call->request;
     struct revocation r = {.crls = {.call = call, .name = req->name},
                            .response = kl_response(call)};
+    enum kl_status st = r.response == NULL ? KL_NO_MEMORY : kl_copies_begin(call);
     const struct kl_arena_mark mark = kl_arena_mark(call->arena);
-    enum kl_status st = r.response == NULL ? KL_NO_MEMORY : check_revoke(call, &r.revoked.entry);
 
+    st = st == KL_OK ? check_revoke(call, &r.revoked.entry) : st;
     st = st == KL_OK ? kl_call_needs_level(call, KL_LEVEL_15) : st;
     st = st == KL_OK ? kl_crls_read(&r.crls, req->vault, KL_WANT_LIVE) : st;
     if (st == KL_NOT_FOUND) {
@@ -457,5 +468,5 @@ enum kl_status kl_plan_certificate_revoke(struct kl_call *call, struct kl_plan *
         r.response->same_key_versions = r.same_key.valid;
         r.response->same_key_details = kl_arena_text(call->arena, r.same_key.details);
     }
-    return st;
+    return st == KL_OK && plan->step == KL_STEP_REPLY ? kl_copies_plan(call, plan) : st;
 }

@@ -13,6 +13,7 @@
 #include "server/handlers/backup/revocations.h"
 #include "server/handlers/certificates/authority.h"
 #include "server/handlers/certificates/crl_inherit.h"
+#include "server/handlers/certificates/restored_keys.h"
 
 #include <assert.h>
 #include <stdio.h>
@@ -192,6 +193,27 @@ static enum kl_status write_blob(struct kl_call *call, const char *name, struct 
     return st;
 }
 
+/* Reports a signing request whose private key is in no version, and therefore not in the blob. */
+static enum kl_status note_request(struct kl_call *call, const struct backup *b, const char *name)
+{
+    Kluis__V1__CertificateBackupResponse *r = (void *)call->response;
+    Kluis__Item__CertificateRequest *request = NULL;
+    Kluis__Store__VersionRecord *current = NULL;
+    Kluis__Store__ItemRecord *item = NULL;
+    enum kl_status st = kl_core_item(&call->read->view, call->arena, kl_pb_view(b->vault->vault_id),
+                                     KL_ITEM_REQUEST, name, &item);
+
+    if (st != KL_OK) {
+        return st == KL_NOT_FOUND ? KL_OK : st;
+    }
+    st = kl_item_unpack(call->arena, item, &request);
+    st = st == KL_OK ? kl_object_version(call, b->object, NULL, &current) : st;
+    r->request_left_out =
+        st == KL_OK && request->key != NULL &&
+        (current->meta->key == NULL || !kl_key_part_eq(request->key, current->meta->key));
+    return st;
+}
+
 enum kl_status kl_plan_object_backup(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__SecretBackupRequest *req = (const void *)call->request;
@@ -212,7 +234,9 @@ enum kl_status kl_plan_object_backup(struct kl_call *call, struct kl_plan *plan)
     st = write_blob(call, kl_object_name(b.object, req->name), &b);
     kl_blob_writer_free(b.writer);
     kl_buf_wipe(&b.plain);
-    return st;
+    return st == KL_OK && kl_kind_of(call)->number == KL_KIND_CERTIFICATE
+               ? note_request(call, &b, req->name)
+               : st;
 }
 
 /* ---- restore ---- */
@@ -230,6 +254,7 @@ struct restore {
     /* From kl_restore_fence(); lets the commit detect a revocation made during the restore. */
     uint64_t fence;
     struct kl_inheritance *inheritance; /* NULL unless the object is a CA. */
+    struct kl_known_crls *crls; /* Those of the vault, if the versions are checked against them. */
     uint32_t staged;
     bool responds; /* The response is that of the kind's own Restore method. */
     bool current;  /* The blob's current version has been staged. */
@@ -311,14 +336,12 @@ static enum kl_status propose_commit(struct kl_call *call, struct kl_plan *plan)
     return kl_plan_propose(call, &command, false, restore_done, plan);
 }
 
-/* Gives a CA its later revocations, and then commits. Only Certificates.Restore restores a CA. */
-static enum kl_status plan_ca(struct kl_call *call, struct kl_plan *plan)
+/* Returns true if the caller lets the restore of a certificate undo a revocation. */
+static bool with_access(const struct kl_call *call)
 {
     const Kluis__V1__CertificateRestoreRequest *req = (const void *)call->request;
-    const struct restore *state = call->state;
 
-    assert(call->route->method == KL_RPC(Certificates, Restore));
-    return kl_inheritance_plan(state->inheritance, req->with_access, propose_commit, plan);
+    return call->route->method == KL_RPC(Certificates, Restore) && req->with_access;
 }
 
 /* Reads the next version from the blob, and encrypts it under the new object key. Returns
@@ -336,6 +359,7 @@ static enum kl_status encrypt_next_version(struct kl_call *call, struct kl_buf *
     if (st == KL_OK && state->inheritance != NULL) {
         st = kl_inheritance_add_key(state->inheritance, meta);
     }
+    st = st == KL_OK ? kl_restored_key_check(call, state->crls, meta) : st;
     if (st != KL_OK) {
         return st;
     }
@@ -406,7 +430,10 @@ static enum kl_status propose_next(struct kl_call *call, struct kl_plan *plan)
         return st;
     }
     if (op.n_versions == 0) {
-        return state->inheritance == NULL ? propose_commit(call, plan) : plan_ca(call, plan);
+        return state->inheritance == NULL
+                   ? propose_commit(call, plan)
+                   : kl_inheritance_plan(state->inheritance, with_access(call), propose_commit,
+                                         plan);
     }
     state->staged += (uint32_t)op.n_versions;
     op.vault_id = state->vault->vault_id;
@@ -566,6 +593,10 @@ static enum kl_status begin_restore(struct kl_call *call, struct restore *state,
     st = st == KL_OK ? admit_issuer(call, state) : st;
     if (st == KL_OK && check_only) {
         return kl_answer_ok(call, plan);
+    }
+    if (st == KL_OK && kl_kind_of(call)->number == KL_KIND_CERTIFICATE && !with_access(call)) {
+        st = kl_known_crls_add(call, &call->read->view, kl_pb_view(state->vault->vault_id),
+                               &state->crls);
     }
     if (st == KL_OK) {
         st = kl_call_level(call, &state->level);

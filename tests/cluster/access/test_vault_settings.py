@@ -97,6 +97,18 @@ def a_withdrawal_during_a_restore_counts(c):
     assert access(c, "edited") == ({GONE: ["list"], SAME: ["get"]}, "Deny", ["127.0.0.0/8"])
 
 
+def each_run_needs_its_own_consent(c):
+    """Continues with the cut backup of `slow`."""
+    fails(c, "vault restore --file cut.vault --name consented --with-access", 7, "the file ends")
+    fails(c, "vault restore --file cut.vault --name orphaned", 7, "the file ends")
+    for command in "delete", "purge":
+        c.kluis(f"vault {command} --name slow")
+    for name in "consented", "orphaned":
+        fails(c, f"vault restore --file slow.vault --name {name}", CONFLICT, "--with-access")
+        c.kluis(f"vault restore --file slow.vault --name {name} --with-access")
+        assert access(c, name)[0] == {GONE: ["get"], SAME: ["get"]}
+
+
 def a_copy_is_as_strict_as_its_original(c):
     c.kluis("vault create --name lax")
     c.kluis("vault backup --name lax --file lax.vault")
@@ -399,8 +411,8 @@ def main():
         cluster.create()
         cluster.lead(1)
         for test in (a_restore_grants_nothing_that_was_withdrawn, a_withdrawal_during_a_restore_counts,
-                     a_copy_is_as_strict_as_its_original, leaving_rbac_withdraws_the_roles,
-                     a_lost_original_may_have_been_stricter,
+                     each_run_needs_its_own_consent, a_copy_is_as_strict_as_its_original,
+                     leaving_rbac_withdraws_the_roles, a_lost_original_may_have_been_stricter,
                      an_outdated_etag_fails, a_put_is_one_write, concurrent_patches_all_stay, outdated_previous_values_fail,
                      a_new_version_replaces_only_the_settings_that_were_read, rules_restrict,
                      a_put_that_may_not_change_policies_changes_nothing, leaving_rbac_revives_no_replaced_policy):

@@ -11,7 +11,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from certificates.test_revocation import LEAF, Pki, public_key  # noqa: E402
 from three_nodes import NODES, SUBSCRIPTION, until  # noqa: E402
 
-CONFLICT, REFUSED = 4, 5
+CONFLICT, REFUSED, PARTIAL = 4, 5, 10
 
 
 def expect(cluster, code, command):
@@ -136,6 +136,83 @@ def test_purged_request(cluster):
         assert [request["name"] for request in cluster.kluis(f"certificate pending list --vault-name {target}")] == left
 
 
+def vault_with_ca(cluster, vault):
+    """Creates a vault with the CA root, and two versions of www with one key. Returns their serial numbers."""
+    Path("leaf.json").write_text(json.dumps(LEAF | {"keyProperties": {"keyType": "EC", "reuseKey": True}}))
+    cluster.kluis(f"vault create --name {vault}")
+    cluster.kluis(f"certificate create --vault-name {vault} --name root --policy @ca.json")
+    cluster.kluis(f"certificate issuer create --vault-name {vault} --issuer-name internal --provider-name Kluis --ca root "
+                  "--dns-names www.example.com pay.example.com --max-lifetime P30D")
+    for file in "first", "second":
+        cluster.kluis(f"certificate create --vault-name {vault} --name www --policy @leaf.json")
+        cluster.kluis(f"certificate download --vault-name {vault} --name www --file {file}.crt --force")
+    cluster.kluis(f"vault backup --name {vault} --file {vault}.vault")
+    return cluster.serial("first"), cluster.serial("second")
+
+
+def test_copies(cluster):
+    """A revocation is complete only when every vault that serves a list of the CA has it."""
+    first, _ = vault_with_ca(cluster, "one")
+    cluster.kluis("vault restore --file one.vault --name two")
+    until("a move", lambda: any(cluster.succeeds(f"vault move --name two --group {group}") for group in (17, 1)))
+    for reason, here, there in ("superseded", "two", "one"), ("keyCompromise", "one", "two"):
+        revoke = f"certificate revoke --ca root --serial {first} --reason {reason} --vault-name"
+        assert f"the vault {there} has a copy" in expect(cluster, PARTIAL, f"{revoke} {here}")
+        assert first in cluster.crl(f"/crl/{here}/root.crl")
+        for vault in there, here:
+            expect(cluster, 0, f"{revoke} {vault}")
+    cluster.kluis("vault delete --name two")
+    cluster.kluis("certificate create --vault-name one --name www")
+    cluster.kluis("certificate revoke --vault-name one --ca root --name www")
+
+
+def test_withdrawn_names(cluster):
+    vault_with_ca(cluster, "names")
+    issuer = "--vault-name names --issuer-name internal"
+    restore = "vault restore --file names.vault --name"
+    for change in (f"update {issuer} --dns-names www.example.com",
+                   f"update {issuer} --dns-names www.example.com pay.example.com --enabled false"):
+        cluster.kluis(f"certificate issuer {change}")
+        assert "has withdrawn" in expect(cluster, CONFLICT, f"{restore} narrow")
+    cluster.kluis("backup rehearse names.vault")
+    cluster.kluis(f"{restore} narrow --with-access")
+    cluster.kluis(f"certificate issuer update {issuer} --dns-names new.example.com pay.example.com www.example.com --enabled true")
+    cluster.kluis(f"{restore} wide")
+
+
+def test_compromised_key(cluster):
+    """The revocation cannot see the second version, because it is purged."""
+    first, second = vault_with_ca(cluster, "stolen")
+    cluster.kluis("certificate backup --vault-name stolen --name www --file www.blob")
+    purge(cluster, "certificate", "--vault-name stolen --name www")
+    revoke = "certificate revoke --vault-name stolen --ca root --reason keyCompromise --serial"
+    cluster.kluis(revoke, first)
+    alone = "certificate restore --vault-name stolen --file www.blob"
+    whole = "vault restore --file stolen.vault"
+    for code, command in (REFUSED, alone), (CONFLICT, f"{whole} --objects certificate/www"), (CONFLICT, f"{whole} --name returned"):
+        assert second in expect(cluster, code, command)
+    cluster.kluis(f"{alone} --with-access")
+    purge(cluster, "certificate", "--vault-name stolen --name www")
+    cluster.kluis(revoke, second)
+    cluster.kluis(alone)
+    cluster.kluis(f"{whole} --name returned")
+
+
+def test_pending_renewal(cluster):
+    vault_with_ca(cluster, "renews")
+    for reuse, code in (True, 0), (False, PARTIAL):
+        policy = LEAF | {"issuerParameters": {"name": "Unknown"}, "keyProperties": {"keyType": "EC", "reuseKey": reuse}}
+        cluster.kluis("certificate create --vault-name renews --name www --policy", json.dumps(policy))
+        expect(cluster, code, f"certificate backup --vault-name renews --name www --file {reuse}.blob")
+        cluster.kluis(f"backup verify {reuse}.blob")
+        cluster.kluis("vault backup --name renews --file renews.vault --force")
+        cluster.kluis("certificate pending delete --vault-name renews --name www")
+    purge(cluster, "certificate", "--vault-name renews --name www")
+    assert "request was left out" in expect(cluster, PARTIAL, "vault restore --file renews.vault --objects certificate/www")
+    cluster.kluis("certificate show --vault-name renews --name www")
+    assert "waits to be signed" in expect(cluster, CONFLICT, "vault restore --file again.vault --objects certificate/shop")
+
+
 def test_cluster_restore(cluster):
     def restore(configuration, *options):
         Path("new.conf").write_text(configuration)
@@ -172,7 +249,8 @@ def test_cluster_restore(cluster):
 def main():
     with Pki(*sys.argv[1:], settings="[region west]\nshards = 2\n") as cluster:
         cluster.prepare()
-        for test in test_namesakes, test_revocations, test_rehearsal, test_purged_request, test_cluster_restore:
+        for test in (test_namesakes, test_revocations, test_rehearsal, test_purged_request, test_copies,
+                     test_withdrawn_names, test_compromised_key, test_pending_renewal, test_cluster_restore):
             test(cluster)
 
 
