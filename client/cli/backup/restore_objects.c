@@ -25,6 +25,7 @@ struct object {
     const char *kind, *name;
     bool found;
     bool of_certificate; /* The backup has a certificate of this name. */
+    bool has_request;    /* It is a certificate, and the backup has a signing request for it. */
     uint64_t part;       /* The number of the part in which the object begins. */
     /* The file offsets of that part, and of the end of the part in which the next object begins. */
     uint64_t from, to;
@@ -89,13 +90,19 @@ static uint64_t end_of_part(const struct selection *s, uint64_t at)
                : at;
 }
 
+static void next_part(struct selection *s)
+{
+    s->part++;
+    s->part_from = s->part_to;
+    s->part_to = end_of_part(s, s->part_from);
+}
+
 static void visit(void *arg, const struct kluis_backup_object *seen)
 {
     struct selection *s = arg;
 
-    for (; s->part < seen->part; s->part++) {
-        s->part_from = s->part_to;
-        s->part_to = end_of_part(s, s->part_from);
+    while (s->part < seen->part) {
+        next_part(s);
     }
     if (s->open != NULL) {
         s->open->to = s->part_to;
@@ -113,6 +120,52 @@ static void visit(void *arg, const struct kluis_backup_object *seen)
             s->open = o;
         }
     }
+}
+
+static bool read_range(const struct selection *s, uint64_t from, uint64_t to, struct kl_buf *out)
+{
+    uint8_t *bytes = NULL;
+
+    errno = EIO; /* A short read does not set errno. */
+    return kl_buf_grow(out, to - from, &bytes) == KL_OK &&
+           pread(s->fd, bytes, to - from, (off_t)from) == (ssize_t)(to - from);
+}
+
+/* Notes the signing requests in the part that the selection has reached. */
+static int find_requests(struct selection *s)
+{
+    Kluis__V1__BackupCheckRequest request = KLUIS__V1__BACKUP_CHECK_REQUEST__INIT;
+    struct kl_buf head = KL_BUF(KL_ARCHIVE_HEAD_LEN);
+    struct kl_buf part = KL_BUF(KL_ARCHIVE_TAG_LEN + KL_ARCHIVE_PART_MAX);
+    const Kluis__V1__BackupCheckResponse *r;
+    void *response = NULL;
+    enum kluis_status st;
+    int code;
+
+    if (!read_range(s, 0, KL_ARCHIVE_HEAD_LEN, &head) ||
+        !read_range(s, s->part_from - KL_ARCHIVE_TAG_LEN, s->part_to, &part)) {
+        code = kl_cli_complain(s->cli, KL_CLI_LOCAL_IO, "%s: %s", s->path, strerror(errno));
+        goto out;
+    }
+    request.head = (ProtobufCBinaryData){head.len, head.ptr};
+    request.number = s->part;
+    request.before = (ProtobufCBinaryData){KL_ARCHIVE_TAG_LEN, part.ptr};
+    request.part =
+        (ProtobufCBinaryData){part.len - KL_ARCHIVE_TAG_LEN, part.ptr + KL_ARCHIVE_TAG_LEN};
+    st = kl_cli_rpc(s->cli, KL_RPC(Backups, Check), &request, NULL, 0, &response);
+    code = st == KLUIS_OK ? KL_CLI_OK : kl_cli_backup_failed(s->cli, st);
+    r = response;
+    for (size_t i = 0; st == KLUIS_OK && i < r->n_requests; i++) {
+        for (struct object *o = s->objects; o < s->objects + s->n; o++) {
+            o->has_request |=
+                strcmp(o->kind, "certificate") == 0 && strcasecmp(o->name, r->requests[i]) == 0;
+        }
+    }
+out:
+    kl_pb_wipe_free(response, &kl_pb_allocator);
+    kl_buf_wipe(&head);
+    kl_buf_wipe(&part);
+    return code;
 }
 
 static int locate(struct selection *s)
@@ -140,20 +193,15 @@ static int locate(struct selection *s)
     } else if (s->vault == NULL) {
         s->vault = kl_cli_format(s->cli, "%s", backup->vault);
     }
+    /* The requests follow the last object. */
+    for (; code == KL_CLI_OK && s->part_from < backup->bytes; next_part(s)) {
+        code = find_requests(s);
+    }
     kluis_backup_free(backup);
     return code;
 }
 
 /* ---- one object ---- */
-
-static bool read_range(const struct selection *s, uint64_t from, uint64_t to, struct kl_buf *out)
-{
-    uint8_t *bytes = NULL;
-
-    errno = EIO; /* A short read does not set errno. */
-    return kl_buf_grow(out, to - from, &bytes) == KL_OK &&
-           pread(s->fd, bytes, to - from, (off_t)from) == (ssize_t)(to - from);
-}
 
 /* Reports a failed call. The usual hints for a conflict are about whole vaults, so they are left
  * out. */
@@ -258,6 +306,12 @@ static int check_object(struct selection *s, const struct object *o, enum kluis_
                                "certificate/%s instead",
                                o->word, o->name);
     }
+    if (!o->found && o->has_request) {
+        return kl_cli_complain(s->cli, KL_CLI_CONFLICT,
+                               "%s waits to be signed, and cannot be restored alone; restore the "
+                               "whole vault under a new name",
+                               o->word);
+    }
     if (!o->found) {
         return kl_cli_complain(s->cli, KL_CLI_NOT_FOUND,
                                "%s is not in the backup; kluis backup verify %s --output json "
@@ -304,7 +358,7 @@ static int restore_all(struct selection *s)
     struct kl_cli_job job;
     enum kluis_status st = KLUIS_OK;
     size_t done = 0;
-    int code = KL_CLI_OK;
+    int code = KL_CLI_OK, partial = KL_CLI_OK;
     int printed;
 
     s->restored = kl_cli_must(json_array());
@@ -312,6 +366,14 @@ static int restore_all(struct selection *s)
     while (code == KL_CLI_OK && done < s->n && !kl_cli_job_cancelled(&job)) {
         code = send_object(s, &s->objects[done], false, &st);
         done += code == KL_CLI_OK;
+    }
+    for (const struct object *o = s->objects; o < s->objects + done; o++) {
+        if (o->has_request) {
+            partial = kl_cli_complain(cli, KL_CLI_PARTIAL,
+                                      "%s: its pending request was left out; only a restore of the "
+                                      "whole vault includes that",
+                                      o->word);
+        }
     }
     if (done < s->n) {
         kl_cli_print_prefix(cli);
@@ -325,7 +387,8 @@ static int restore_all(struct selection *s)
     printed = kl_cli_print(cli, s->restored, KL_CLI_COLUMNS(columns));
     (void)fflush(cli->world->out);
     kl_cli_job_end(&job);
-    return code == KL_CLI_OK ? printed : code;
+    code = code == KL_CLI_OK ? printed : code;
+    return code == KL_CLI_OK ? partial : code;
 }
 
 int kl_cli_restore_objects(struct kl_cli *cli)

@@ -84,6 +84,11 @@ static enum kl_status add_piece(struct kl_call *call, Kluis__V1__BackupCheckResp
     case KLUIS__ARCHIVE__PIECE__WHAT_VERSION:
         r->versions++;
         return KL_OK;
+    case KLUIS__ARCHIVE__PIECE__WHAT_ITEM:
+        if (piece->item->record != NULL && piece->item->record->kind == KL_ITEM_REQUEST) {
+            r->requests[r->n_requests++] = kl_arena_text(call->arena, piece->item->record->name);
+        }
+        return KL_OK;
     default:
         return KL_OK;
     }
@@ -113,7 +118,8 @@ static enum kl_status check_part(struct kl_call *call, const Kluis__V1__BackupCh
     st = st == KL_OK ? kl_pieces_read(kl_buf_bytes(&plain), &pieces) : st;
     if (st == KL_OK) {
         r->objects = kl_arena_array(call->arena, pieces.n, sizeof *r->objects);
-        st = r->objects == NULL ? KL_NO_MEMORY : KL_OK;
+        r->requests = kl_arena_array(call->arena, pieces.n, sizeof *r->requests);
+        st = r->objects == NULL || r->requests == NULL ? KL_NO_MEMORY : KL_OK;
     }
     for (size_t i = 0; st == KL_OK && i < pieces.n; i++) {
         st = add_piece(call, r, archive, pieces.list[i]);
