@@ -1,5 +1,6 @@
 /* Delays terminating signals while a backup or restore runs, and reports stalls; see job.h. */
 #include "client/cli/backup/job.h"
+#include "client/cli/objects/object.h"
 #include "client/cli/util/util.h"
 
 #include <errno.h>
@@ -208,13 +209,6 @@ enum kluis_status kl_cli_job_backup(struct kl_cli *cli, const char *vault, const
     }
     kl_cli_job_end(&t.job);
     return st;
-}
-
-struct kluis_call_options kl_cli_restore_options(const struct kl_cli *cli)
-{
-    return (struct kluis_call_options){
-        .size = sizeof(struct kluis_call_options),
-        .flags = cli->args.given[KL_OPT_WITH_ACCESS] ? KLUIS_CALL_WITH_ACCESS : 0};
 }
 
 enum kluis_status kl_cli_job_restore(struct kl_cli *cli, const char *path, const char *vault,

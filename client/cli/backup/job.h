@@ -41,7 +41,4 @@ enum kluis_status kl_cli_job_restore(struct kl_cli *cli, const char *path, const
                                      const struct kluis_backup_options *options,
                                      struct kluis_vault **out);
 
-/* Returns the call options for --with-access. */
-struct kluis_call_options kl_cli_restore_options(const struct kl_cli *cli);
-
 #endif

@@ -7,6 +7,7 @@
 #include "client/cli/backup/backup.h"
 #include "client/cli/backup/job.h"
 #include "client/cli/commands.h"
+#include "client/cli/objects/object.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"

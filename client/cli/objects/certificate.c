@@ -2,7 +2,6 @@
  * Implements the `kluis certificate` commands and the certificate descriptor for object.c. The
  * contact and issuer commands are in contacts.c.
  */
-#include "client/cli/backup/job.h"
 #include "client/cli/commands.h"
 #include "client/cli/objects/kind_calls.h"
 #include "client/cli/objects/object.h"

@@ -209,6 +209,13 @@ int kl_cli_object_purge(struct kl_cli *cli)
 
 /* ---------------------------------------------------------------- restore */
 
+struct kluis_call_options kl_cli_restore_options(const struct kl_cli *cli)
+{
+    return (struct kluis_call_options){
+        .size = sizeof(struct kluis_call_options),
+        .flags = cli->args.given[KL_OPT_WITH_ACCESS] ? KLUIS_CALL_WITH_ACCESS : 0};
+}
+
 int kl_cli_object_restore(struct kl_cli *cli)
 {
     struct kl_cli_progress *progress;

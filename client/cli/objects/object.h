@@ -75,4 +75,7 @@ const char *kl_cli_name_of(const struct kl_cli *cli);
  * belongs to a certificate. */
 int kl_cli_object_print(struct kl_cli *cli, json_t *result, const struct kl_cli_columns *columns);
 
+/* Returns the call options of a restore, for --with-access. */
+struct kluis_call_options kl_cli_restore_options(const struct kl_cli *cli);
+
 #endif
