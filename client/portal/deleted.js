@@ -1,5 +1,5 @@
 // A vault's Deleted page, which recovers and purges secrets, keys and certificates.
-import { vaultHost } from './api.js';
+import { changedError, isSame, vaultHost } from './api.js';
 import { ask, askToPurge, checkbox, dialog } from './dialog.js';
 import {
   actions, announce, badge, button, count, done, fill, h, heading, listing, notice, quiet, table,
@@ -18,7 +18,13 @@ function deletedButtons(vault, kind, item) {
   const path = `/deleted${kind.path}/${about}`;
   const recover = () =>
     vaultHost(vault).call('POST', `${path}/recover`).then(() => done(`Recovered ${about}.`));
-  const purge = () => vaultHost(vault).call('DELETE', path).then(() => done(`Purged ${about}.`));
+  // The name may belong to another deletion by now. A list needs no permission to read the object.
+  async function purge() {
+    const now = await vaultHost(vault).all(`/deleted${kind.path}?$search=${about}`);
+    if (!now.some((each) => isSame(each, item))) throw changedError(`The deleted ${kind.one}`);
+    await vaultHost(vault).call('DELETE', path);
+    done(`Purged ${about}.`);
+  }
   if (item.managed) return actions(quiet('Recovered or purged with its certificate'));
   const purgeable = item.attributes.recoveryLevel.includes('Purgeable');
   return actions(button('Recover', recover, { about }), purgeable

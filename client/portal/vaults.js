@@ -210,12 +210,16 @@ export async function overviewPage(name) {
 
 // ---- deleted vaults
 
-function deletedButtons({ id, name: about, properties: { vaultId, location, purgeProtectionEnabled } }) {
+function deletedButtons({ id, name: about, properties: { vaultId, location, deletionDate, purgeProtectionEnabled } }) {
   async function recover() {
     await management.call('PUT', vaultId, { location, properties: { ...required(), createMode: 'recover' } });
     done(`Recovered ${about}.`);
   }
-  const purge = () => management.call('POST', `${id}/purge`).then(() => done(`Purged ${about}.`));
+  async function purge() {
+    if ((await management.get(id)).properties.deletionDate !== deletionDate) throw changedError('The deleted vault');
+    await management.call('POST', `${id}/purge`);
+    done(`Purged ${about}.`);
+  }
   return actions(button('Recover', recover, { about }), purgeProtectionEnabled
     ? badge('Purge protection')
     : button('Purge', () => askToPurge('vault', about, purge), { about, tone: 'danger' }));

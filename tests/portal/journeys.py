@@ -280,6 +280,12 @@ class Journeys:
         b.click("Purge")
         b.sees("purge permission")  # the permission "all" does not include purge
         b.click("Cancel", "Access", f"Edit the policy of {USER}", "purge", "Save", "Deleted")
+        b.sees("Purge date")
+        for command in "recover", "set --value later --tags shown=never", "delete":
+            kluis(f"secret {command} --vault-name {self.spare} --name settings")
+        submit(b, "Purge settings", {"Name": "settings"}, "Purge", "has changed since this page was loaded")
+        b.click("Cancel", "Refresh")
+        b.sees("never")
         submit(b, "Purge settings", {"Name": "settings"}, "Purge", "No deleted secrets")
         assert kluis(f"secret list-deleted --vault-name {self.spare}") == []
 
@@ -353,6 +359,12 @@ class Journeys:
         b.click("Overview", "Delete", "Delete", "Deleted vaults")
         b.look("deleted-vaults")
         b.click(f"Recover {self.spare}", "Vaults", self.spare, "Overview", "Delete", "Delete", "Deleted vaults")
+        b.sees("Purge date")
+        time.sleep(1)  # Dates of deletion have whole seconds.
+        for command in "recover", "delete":
+            kluis(f"vault {command} --name {self.spare}")
+        submit(b, f"Purge {self.spare}", {"Name": self.spare}, "Purge", "has changed since this page was loaded")
+        b.click("Cancel", "Vaults", "Deleted vaults")
         submit(b, f"Purge {self.spare}", {"Name": self.spare}, "Purge", "no deleted vaults")
 
     def long_lists(self, b):
