@@ -594,6 +594,25 @@ static bool read_target(struct kl_exchange *x)
     return true;
 }
 
+/* Refuses a write with a condition that its route would ignore, and then returns false. */
+static bool check_conditions(struct kl_exchange *x)
+{
+    const char *match = kl_http_header(x->head, "If-Match");
+    const char *ignored = NULL;
+
+    if (!x->route->if_match && match != NULL && strcmp(match, "*") != 0) {
+        ignored = "If-Match";
+    } else if (!x->route->if_none_match && kl_http_header(x->head, "If-None-Match") != NULL) {
+        ignored = "If-None-Match";
+    }
+    if (ignored == NULL || x->route->open || strcmp(x->route->method, "GET") == 0) {
+        return true;
+    }
+    kl_gate_refuse(x, 400, "BadParameter", NULL,
+                   "This operation does not support %s. Send the request without it.", ignored);
+    return false;
+}
+
 static void serve_route(struct kl_exchange *x)
 {
     if (!read_target(x)) {
@@ -602,7 +621,7 @@ static void serve_route(struct kl_exchange *x)
     if (strcmp(x->route->method, "GET") != 0) {
         seed_ids(x);
     }
-    if ((!x->route->open && !check_version(x)) || !read_json(x)) {
+    if ((!x->route->open && !check_version(x)) || !check_conditions(x) || !read_json(x)) {
         return;
     }
     if (x->arena.no_memory) {

@@ -179,7 +179,9 @@ struct kl_gate_route {
     bool blocks; /* The route runs on a pool thread, so it may block. */
     bool open;   /* The route needs no bearer token. */
     bool form;   /* The gateway does not parse the body as JSON; the route reads `body` itself. */
-    int what;    /* Tells apart routes that share one `serve` function. */
+    /* The route obeys If-Match, and If-None-Match. The gateway refuses them for other writes. */
+    bool if_match, if_none_match;
+    int what; /* Tells apart routes that share one `serve` function. */
 };
 /* The route tables. Each ends with a zeroed entry, and the first matching route is used. */
 extern const struct kl_gate_route kl_secret_routes[], kl_key_routes[], kl_certificate_routes[],

@@ -303,6 +303,11 @@ void kl_arm_nothing(struct kl_exchange *x)
     {                                                                                              \
         .method = (verb), .path = (place), .serve = (function), .blocks = true                     \
     }
+#define CONDITIONAL(verb, place, function)                                                         \
+    {                                                                                              \
+        .method = (verb), .path = (place), .serve = (function), .blocks = true, .if_match = true,  \
+        .if_none_match = true                                                                      \
+    }
 
 /* Defines the role routes for one scope. The scope is the part of the path before the provider;
  * some clients start it with two slashes. */
@@ -340,10 +345,10 @@ const struct kl_gate_route kl_arm_routes[] = {
     ROUTE("GET", KV "/operations", kl_arm_operation_list),
 
     ROUTE("GET", VAULT, kl_arm_vault_get),
-    ROUTE("PUT", VAULT, kl_arm_vault_put),
-    ROUTE("PATCH", VAULT, kl_arm_vault_patch),
-    ROUTE("DELETE", VAULT, kl_arm_vault_delete),
-    ROUTE("PUT", VAULT "/accessPolicies/{operation}", kl_arm_policies_put),
+    CONDITIONAL("PUT", VAULT, kl_arm_vault_put),
+    CONDITIONAL("PATCH", VAULT, kl_arm_vault_patch),
+    CONDITIONAL("DELETE", VAULT, kl_arm_vault_delete),
+    CONDITIONAL("PUT", VAULT "/accessPolicies/{operation}", kl_arm_policies_put),
     ROUTE("GET", GROUP KV "/vaults", kl_arm_vault_list),
     ROUTE("GET", SUB KV "/vaults", kl_arm_vault_list),
     ROUTE("POST", SUB KV "/checkNameAvailability", kl_arm_name_check),

@@ -103,9 +103,6 @@ uint64_t kl_data_if_updated(struct kl_exchange *x);
 /* Returns the ETag header line for a version of a secret, or "" while some node's release would
  * ignore If-Match. */
 const char *kl_secret_etag(struct kl_exchange *x, const Kluis__V1__Secret *secret);
-/* Answers 400 and returns true if the request has an entity tag in If-Match. Routes that change a
- * secret but cannot obey the condition call this. */
-bool kl_secret_refuse_condition(struct kl_exchange *x);
 json_t *kl_key_json(struct kl_exchange *x, const ProtobufCMessage *key, enum kl_shape shape);
 json_t *kl_certificate_json(struct kl_exchange *x, const ProtobufCMessage *certificate,
                             enum kl_shape shape);

@@ -484,8 +484,16 @@ static void set_policy(struct kl_exchange *x)
     }
 
 const struct kl_gate_route kl_key_routes[] = {
-    {.method = "POST", .path = "/keys/{name}/create", .serve = create_key, .what = CREATE},
-    {.method = "PUT", .path = "/keys/{name}", .serve = import_key, .what = IMPORT},
+    {.method = "POST",
+     .path = "/keys/{name}/create",
+     .serve = create_key,
+     .if_match = true,
+     .what = CREATE},
+    {.method = "PUT",
+     .path = "/keys/{name}",
+     .serve = import_key,
+     .if_match = true,
+     .what = IMPORT},
     {.method = "PATCH", .path = "/keys/{name}/{version?}", .serve = update_key, .what = UPDATE},
     {.method = "POST", .path = "/keys/{name}/rotate", .serve = rotate_key, .what = ROTATE},
     {.method = "GET",

@@ -252,9 +252,6 @@ static void serve(struct kl_exchange *x)
         kl_gate_failed(x, KL_NO_MEMORY, NULL);
         return;
     }
-    if (kind_of(x) == KL_DATA_SECRET && kl_method_writes(method) && kl_secret_refuse_condition(x)) {
-        return;
-    }
     set_text(request, "search", kl_gate_query(x, "$search"));
     set_flag(request, "newest_first", kl_data_newest_first(x));
     set_flag(request, "as_pem", strcasecmp(kl_gate_query(x, "outContentType"), KL_PEM_TYPE) == 0);

@@ -82,19 +82,6 @@ const char *kl_secret_etag(struct kl_exchange *x, const Kluis__V1__Secret *secre
     return kl_data_concat(x, KL_PARTS("ETag: \"", secret->version, "\"\r\n"));
 }
 
-bool kl_secret_refuse_condition(struct kl_exchange *x)
-{
-    const char *match = kl_http_header(x->head, "If-Match");
-
-    if (match == NULL || strcmp(match, "*") == 0) {
-        return false;
-    }
-    kl_gate_refuse(
-        x, 400, "BadParameter", NULL,
-        "If-Match is supported only for setting a secret. Send this request without it.");
-    return true;
-}
-
 /* Returns the version that an If-Match header names, or NULL if it is invalid or names several. For
  * weak tags alone it returns a version that no secret has. */
 static char *version_of_tag(struct kl_exchange *x, const char *header)
@@ -241,9 +228,6 @@ static void roll_back(struct kl_exchange *x)
 {
     Kluis__V1__SecretGetRequest r = KLUIS__V1__SECRET_GET_REQUEST__INIT;
 
-    if (kl_secret_refuse_condition(x)) {
-        return;
-    }
     x->state = version_of_tag(x, kl_gate_query(x, "ifVersion"));
     if (x->state == NULL) {
         kl_gate_refuse(x, 400, "BadParameter", NULL,
@@ -289,7 +273,7 @@ static void update_secret(struct kl_exchange *x)
     kl_data_number(x, attributes, "nbf", INT64_MAX, &r.not_before_s);
     kl_data_number(x, attributes, "exp", INT64_MAX, &r.expires_s);
     r.previous = kl_data_previous(x);
-    if (kl_data_is_wrong(x) || kl_secret_refuse_condition(x)) {
+    if (kl_data_is_wrong(x)) {
         return;
     }
     r.vault = x->vault;
@@ -305,7 +289,12 @@ static void update_secret(struct kl_exchange *x)
 }
 
 const struct kl_gate_route kl_secret_routes[] = {
-    {.method = "PUT", .path = "/secrets/{name}", .serve = set_secret, .what = SET},
+    {.method = "PUT",
+     .path = "/secrets/{name}",
+     .serve = set_secret,
+     .if_match = true,
+     .if_none_match = true,
+     .what = SET},
     {.method = "POST",
      .path = "/secrets/{name}/{version}/rollback",
      .serve = roll_back,
