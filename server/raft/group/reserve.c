@@ -175,8 +175,8 @@ static bool admits_more(const Kluis__Store__Firewall *a, const Kluis__Store__Fir
     return false;
 }
 
-/* An update without effect must pass, because Resource Manager's PUT updates the vault before it
- * removes an access policy. */
+/* An update without effect must pass, because below feature level 20 Resource Manager's PUT updates
+ * the vault before it removes an access policy. */
 static enum verdict judge_vault(struct trial *t, const Kluis__Log__VaultUpdate *op)
 {
     const Kluis__Store__VaultRecord *old = vault_before(t, op->name);
@@ -187,7 +187,7 @@ static enum verdict judge_vault(struct trial *t, const Kluis__Log__VaultUpdate *
         admits_more(now->firewall, old->firewall)) {
         return REFUSED;
     }
-    return admits_more(old->firewall, now->firewall) ? URGENT : ORDINARY;
+    return op->policies != NULL || admits_more(old->firewall, now->firewall) ? URGENT : ORDINARY;
 }
 
 /* Some clients send a certificate's policy back when they disable the certificate. */
