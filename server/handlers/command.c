@@ -70,6 +70,18 @@ enum kl_status kl_plan_propose(struct kl_call *call, Kluis__Log__Command *comman
     return KL_OK;
 }
 
+enum kl_status kl_command_add_copy(struct kl_call *call, ProtobufCBinaryData copy,
+                                   Kluis__Log__Command *command)
+{
+    uint32_t level = KL_LEVEL_1;
+
+    if (copy.len == 0 || kl_call_level(call, &level) != KL_OK || level < KL_LEVEL_20) {
+        return KL_OK;
+    }
+    return kl_arena_unpack(call->arena, &kluis__log__audit_copy__descriptor, kl_pb_view(copy),
+                           &command->audit);
+}
+
 enum kl_status kl_plan_remote(const struct kl_method *method, uint16_t group,
                               const ProtobufCMessage *request, kl_then_fn then,
                               struct kl_plan *plan)

@@ -113,6 +113,7 @@ static enum kl_status plan_creation(struct kl_call *call, Kluis__Store__VaultRec
     uint8_t id[KL_ID_LEN];
     enum kl_status st = place_id(vault->vault_id, id);
 
+    st = st == KL_OK ? kl_command_add_copy(call, req->audit, &command) : st;
     if (st != KL_OK) {
         return st;
     }

@@ -10,6 +10,7 @@
 #include "server/handlers/seal_view.h"
 #include "server/raft/group/group.h"
 
+#include "command.pb-c.h"
 #include "rpc.pb-c.h"
 
 #include <stdatomic.h>
@@ -168,8 +169,10 @@ struct kl_node_view {
     atomic_bool unchecked[KL_GROUPS_MAX];
     /* True while a call drains or removes nodes; see kl_call_begin_leaving(). */
     atomic_bool *leaving;
-    /* Starts to replace a node whose data directory is new. Calls `done` exactly once. */
-    void (*replace_node)(void *ctx, uint64_t node_id, kl_group_done_fn done, void *arg);
+    /* Starts to replace a node whose data directory is new. Calls `done` exactly once, and
+     * borrows the copy of the call's audit record, which may be NULL, until then. */
+    void (*replace_node)(void *ctx, uint64_t node_id, Kluis__Log__AuditCopy *copy,
+                         kl_group_done_fn done, void *arg);
     struct kl_audit *audit; /* The audit log, for searches; NULL if the node has none. */
     /* Tracks failed logins in order to slow them down; NULL disables throttling. */
     struct kl_login_throttle *login_throttle;

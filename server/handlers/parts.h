@@ -87,6 +87,10 @@ typedef enum kl_status (*kl_then_fn)(struct kl_call *call, enum kl_status status
  * `own` to omit these for an intermediate step that is safe to repeat. */
 KL_MUST_USE enum kl_status kl_plan_propose(struct kl_call *call, Kluis__Log__Command *command,
                                            bool own, kl_then_fn then, struct kl_plan *plan);
+/* Gives a command the packed copy of an audit record from a request of another node, if there is
+ * one and the group's feature level allows it. */
+KL_MUST_USE enum kl_status kl_command_add_copy(struct kl_call *call, ProtobufCBinaryData copy,
+                                               Kluis__Log__Command *command);
 /* Plans a call to the Internal service on the leader of `group`. The remote method must be safe to
  * repeat. */
 KL_MUST_USE enum kl_status kl_plan_remote(const struct kl_method *method, uint16_t group,

@@ -103,9 +103,10 @@ struct kl_plan {
      * dispatcher takes ownership. */
     struct kl_buf command;
     /* Marks the step that makes the call's change, or that records its approval of a purge. The
-     * command then carries a copy of a long-term audit record (server/audit/copies.h). Of the
-     * remote methods, only Internal/MoveControl takes one. */
+     * command then carries a copy of a long-term audit record (server/audit/copies.h). A remote
+     * method passes it on with kl_command_add_copy(), and an operation finds it in call->copy. */
     enum kl_plan_copy { KL_COPY_NONE, KL_COPY_CHANGE, KL_COPY_APPROVAL } copy;
+    const uint8_t *new_vault_id; /* For that copy: the id of the vault that the step creates. */
     bool upkeep; /* For KL_STEP_PROPOSE: marks a maintenance command; see struct kl_proposal. */
     /* For KL_STEP_PROPOSE: the cluster time at which the command becomes outdated, or 0. If it has
      * not entered the log by then, the route's handler runs again with a new call->time_ms. */
@@ -255,9 +256,10 @@ struct kl_call {
      * reason why that work has failed although the call succeeds. */
     const struct kl_method *effect;
     enum kl_status effect_status;
-    char note[512]; /* A message that the dispatcher logs when the call ends. */
-    bool alarming;  /* If true, `note` is logged as a warning. */
-    void *state;    /* Data that the handler keeps between steps, in the arena. */
+    Kluis__Log__AuditCopy *copy; /* For the command of a KL_STEP_WAIT (kl_plan.copy), or NULL. */
+    char note[512];              /* A message that the dispatcher logs when the call ends. */
+    bool alarming;               /* If true, `note` is logged as a warning. */
+    void *state;                 /* Data that the handler keeps between steps, in the arena. */
 };
 
 /* Records the invalid request field and an explanation for the error reply, and returns

@@ -212,7 +212,8 @@ static enum kl_status view_confirm_time(void *ctx, uint64_t shown_ms, bool step)
     return kl_node_clock_confirm(node->clock, shown_ms, step);
 }
 
-static void view_replace(void *ctx, uint64_t node_id, kl_group_done_fn done, void *arg)
+static void view_replace(void *ctx, uint64_t node_id, Kluis__Log__AuditCopy *copy,
+                         kl_group_done_fn done, void *arg)
 {
     struct kl_node *node = ctx;
 
@@ -222,7 +223,7 @@ static void view_replace(void *ctx, uint64_t node_id, kl_group_done_fn done, voi
         done(arg, KL_UNAVAILABLE);
         return;
     }
-    kl_reconciler_replace(node->reconciler, node_id, done, arg);
+    kl_reconciler_replace(node->reconciler, node_id, copy, done, arg);
 }
 
 static void view_compared(void *ctx, const Kluis__V1__CompareResultRequest *result)

@@ -343,17 +343,22 @@ static void begin_record(const struct kl_work *w, enum kl_status status, uint64_
 
 /* ---- before a change ---- */
 
-/* Appends the record that the call has if its step succeeds to the packed command or request. */
+/* Appends the record that the call has if its step succeeds to the packed command or request, or
+ * leaves it in the call for an operation. */
 static enum kl_status attach_copy(struct kl_work *w, struct kl_plan *plan)
 {
     const enum kl_status status = plan->copy == KL_COPY_APPROVAL ? KL_NOT_ALLOWED : KL_OK;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__AuditCopy copy = KLUIS__LOG__AUDIT_COPY__INIT;
-    const size_t room = (plan->command.max - plan->command.len) / 2;
+    const bool waits = plan->step == KL_STEP_WAIT;
+    const size_t room = waits ? COPY_BYTES_MAX : (plan->command.max - plan->command.len) / 2;
     struct kl_buf lines = KL_BUF(room < COPY_BYTES_MAX ? room : COPY_BYTES_MAX);
     struct kl_record_writer out;
     enum kl_status st;
 
+    if (plan->new_vault_id != NULL) {
+        kl_hex_encode(plan->new_vault_id, KL_ID_LEN, w->resolved.vault_id);
+    }
     begin_record(w, status, kl_clock_wall_ms(w->d->o.clock), &out);
     (void)identify(w, KL_OK, &out.record);
     out.record.long_term = out.may_continue = true;
@@ -364,7 +369,13 @@ static enum kl_status attach_copy(struct kl_work *w, struct kl_plan *plan)
     copy.principal = kl_pb_text(out.record.principal == NULL ? "" : out.record.principal);
     copy.lines = kl_pb_data(kl_buf_bytes(&lines));
     command.audit = &copy;
-    st = out.copied == KL_OK ? kl_pb_pack(&command.base, &plan->command) : out.copied;
+    st = out.copied;
+    if (st == KL_OK && waits) {
+        w->call.copy = kl_arena_clone(&w->arena, &copy.base);
+        st = w->call.copy == NULL ? KL_NO_MEMORY : KL_OK;
+    } else if (st == KL_OK) {
+        st = kl_pb_pack(&command.base, &plan->command);
+    }
     kl_buf_wipe(&lines);
     return st;
 }
@@ -389,7 +400,7 @@ enum kl_status kl_record_step(struct kl_work *w, struct kl_plan *plan)
 {
     const bool long_term = kl_method_has(w->call.route->method, KL_METHOD_LONG_TERM);
     const bool creates_user = plan->step == KL_STEP_PROPOSE && has_created_user(&w->call);
-    uint32_t level = KL_LEVEL_1;
+    uint32_t level = KL_LEVEL_20;
     enum kl_status st;
 
     if (!is_recorded(w)) {
@@ -403,7 +414,8 @@ enum kl_status kl_record_step(struct kl_work *w, struct kl_plan *plan)
     if (!creates_user && (!long_term || plan->copy == KL_COPY_NONE)) {
         return KL_OK;
     }
-    st = kl_call_level(&w->call, &level);
+    /* A call without a group changes another one, whose leader checks the level. */
+    st = w->call.group == NULL ? KL_OK : kl_call_level(&w->call, &level);
     if (st != KL_OK || level < KL_LEVEL_20) {
         return st == KL_NOT_FOUND ? KL_OK : st;
     }

@@ -273,6 +273,11 @@ rights = *, secrets/purge, keys/purge, certificates/purge, vaults/purge
         return "".join(json.dumps(problem) for node in json.loads(done.stdout or "{}").get("nodes", ())
                        for problem in node.get("problems") or () if problem["kind"] == kind)
 
+    def await_audit_copies(self, method, count):
+        """Waits until some replica has that many copies of the audit records of a method."""
+        until(f"the copies of {method}", lambda: any(
+            path.read_text().count(method) >= count for path in Path().glob("data-*/long-term-audit/copies.log")))
+
     def lead(self, n):
         """Makes the node the leader of all groups."""
         for group in self.group_ids:

@@ -205,7 +205,9 @@ static enum kl_status record_saved(struct kl_call *call, ProtobufCBinaryData sta
         return st;
     }
     kl_changes_set(changes, KL_ITEM_SAVED_KEY, SAVED_KEY_NAME, &saved.base);
-    return kl_propose_changes(call, changes, true, recorded, plan);
+    st = kl_propose_changes(call, changes, true, recorded, plan);
+    plan->copy = KL_COPY_CHANGE;
+    return st;
 }
 
 enum kl_status kl_plan_recovery_export(struct kl_call *call, struct kl_plan *plan)

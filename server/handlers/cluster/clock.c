@@ -91,6 +91,7 @@ static enum kl_status continue_step(struct kl_call *call, enum kl_status status,
     const struct kl_node_view *node = call->node;
     Kluis__V1__StepTimeRequest *ask = call->state;
     char why[sizeof call->explanation];
+    enum kl_status st;
 
     (void)packed;
     plan->step = KL_STEP_REPLY;
@@ -114,8 +115,10 @@ static enum kl_status continue_step(struct kl_call *call, enum kl_status status,
         return confirm_here(call, false, "step", plan);
     }
     ask->take = ask->group == 0;
-    return kl_plan_remote(KL_RPC(Internal, StepTime), (uint16_t)ask->group, &ask->base,
-                          continue_step, plan);
+    st = kl_plan_remote(KL_RPC(Internal, StepTime), (uint16_t)ask->group, &ask->base, continue_step,
+                        plan);
+    plan->copy = ask->take ? KL_COPY_CHANGE : KL_COPY_NONE;
+    return st;
 }
 
 enum kl_status kl_plan_cluster_confirm_time(struct kl_call *call, struct kl_plan *plan)
@@ -123,6 +126,7 @@ enum kl_status kl_plan_cluster_confirm_time(struct kl_call *call, struct kl_plan
     const Kluis__V1__ClusterConfirmTimeRequest *req = (const void *)call->request;
     Kluis__V1__StepTimeRequest *ask;
     struct kl_clock_view view;
+    enum kl_status st;
     bool behind;
 
     plan->step = KL_STEP_REPLY;
@@ -154,7 +158,9 @@ enum kl_status kl_plan_cluster_confirm_time(struct kl_call *call, struct kl_plan
     ask->from_ms = view.time_ms;
     ask->to_ms = behind ? view.clocks_ms : view.time_ms;
     ask->give_up = !behind; /* There is no step to take first. */
-    return kl_plan_remote(KL_RPC(Internal, StepTime), 0, &ask->base, continue_step, plan);
+    st = kl_plan_remote(KL_RPC(Internal, StepTime), 0, &ask->base, continue_step, plan);
+    plan->copy = ask->give_up ? KL_COPY_CHANGE : KL_COPY_NONE;
+    return st;
 }
 
 enum kl_status kl_plan_internal_step_time(struct kl_call *call, struct kl_plan *plan)
@@ -163,8 +169,9 @@ enum kl_status kl_plan_internal_step_time(struct kl_call *call, struct kl_plan *
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__ClockUpdate update = KLUIS__LOG__CLOCK_UPDATE__INIT;
     Kluis__Store__TimeStep step = KLUIS__STORE__TIME_STEP__INIT;
-    const enum kl_status st = kl_call_needs_level(call, KL_LEVEL_18);
+    enum kl_status st = kl_call_needs_level(call, KL_LEVEL_18);
 
+    st = st == KL_OK ? kl_command_add_copy(call, req->audit, &command) : st;
     if (st != KL_OK) {
         return st;
     }

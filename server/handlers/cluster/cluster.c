@@ -376,7 +376,7 @@ static void start_replace(struct kl_call *call, kl_group_done_fn done, void *arg
 {
     const Kluis__V1__ClusterReplaceNodeRequest *req = (const void *)call->request;
 
-    call->node->replace_node(call->node->ctx, req->node_id, done, arg);
+    call->node->replace_node(call->node->ctx, req->node_id, call->copy, done, arg);
 }
 
 static enum kl_status replaced(struct kl_call *call, enum kl_status status, struct kl_bytes result,
@@ -401,7 +401,8 @@ enum kl_status kl_plan_cluster_replace_node(struct kl_call *call, struct kl_plan
     enum kl_status st = check_node(call, "node_id", req->node_id);
 
     if (st == KL_OK) {
-        *plan = (struct kl_plan){.step = KL_STEP_WAIT, .start = start_replace, .then = replaced};
+        *plan = (struct kl_plan){
+            .step = KL_STEP_WAIT, .copy = KL_COPY_CHANGE, .start = start_replace, .then = replaced};
     }
     return st;
 }

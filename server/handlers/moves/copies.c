@@ -117,11 +117,14 @@ enum kl_status kl_plan_internal_copy_step(struct kl_call *call, struct kl_plan *
     const Kluis__V1__CopyStepRequest *req = (const void *)call->request;
     Kluis__Log__Command *command =
         kluis__log__command__unpack(&call->arena->allocator, req->command.len, req->command.data);
+    enum kl_status st;
 
-    return command != NULL && is_repair(command, kl_group_id(call->group))
-               ? kl_plan_propose(call, command, true, stepped, plan)
-               : kl_call_field(call, KL_INVALID_ARGUMENT, "command",
-                               "the field must hold a packed command that repairs this group");
+    if (command == NULL || !is_repair(command, kl_group_id(call->group))) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "command",
+                             "the field must hold a packed command that repairs this group");
+    }
+    st = kl_command_add_copy(call, req->audit, command);
+    return st == KL_OK ? kl_plan_propose(call, command, true, stepped, plan) : st;
 }
 
 /* ---- Moves/ListCopies ---- */
@@ -355,8 +358,11 @@ static enum kl_status copy_outranked(struct kl_call *call, enum kl_status status
 static enum kl_status discard_copy(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__MoveResolveRequest *req = (const void *)call->request;
+    const enum kl_status st =
+        send_step(call, (uint16_t)req->group, ACTION(DISCARD), resolved, plan);
 
-    return send_step(call, (uint16_t)req->group, ACTION(DISCARD), resolved, plan);
+    plan->copy = KL_COPY_CHANGE;
+    return st;
 }
 
 static enum kl_status examine(struct kl_call *call, uint16_t group, kl_then_fn then,

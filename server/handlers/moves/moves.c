@@ -286,19 +286,11 @@ static bool region_is_up(const struct kl_node_view *node, const char *region)
 static enum kl_status propose(struct kl_call *call, struct kl_move_command *c, struct kl_plan *plan)
 {
     const Kluis__V1__MoveControlRequest *req = (const void *)call->request;
-    uint32_t level = KL_LEVEL_1;
+    const enum kl_status st = kl_command_add_copy(call, req->audit, &c->command);
 
-    if (req->audit.len != 0 && kl_call_level(call, &level) == KL_OK && level >= KL_LEVEL_20) {
-        const enum kl_status st = kl_arena_unpack(call->arena, &kluis__log__audit_copy__descriptor,
-                                                  kl_pb_view(req->audit), &c->command.audit);
-
-        if (st != KL_OK) {
-            return st;
-        }
-    }
     c->command.request_id = req->request_id;
     c->command.expires_ms = req->expires_ms;
-    return kl_plan_propose(call, &c->command, true, updated, plan);
+    return st == KL_OK ? kl_plan_propose(call, &c->command, true, updated, plan) : st;
 }
 
 static enum kl_status start(struct kl_call *call, struct kl_plan *plan)

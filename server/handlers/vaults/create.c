@@ -137,12 +137,16 @@ static enum kl_status plan_place(const struct create_state *s, bool withdraw, kl
                                  struct kl_plan *plan)
 {
     Kluis__V1__PlaceVaultRequest place = KLUIS__V1__PLACE_VAULT_REQUEST__INIT;
+    enum kl_status st;
 
     place.vault = kl_pb_data(s->vault);
     place.group = s->group;
     place.expires_ms = s->claimed_ms + KL_DEADLINE_MAX_MS;
     place.withdraw = withdraw;
-    return kl_plan_remote(PLACE_METHOD, s->group, &place.base, then, plan);
+    st = kl_plan_remote(PLACE_METHOD, s->group, &place.base, then, plan);
+    plan->copy = withdraw ? KL_COPY_NONE : KL_COPY_CHANGE;
+    plan->new_vault_id = s->vault_id;
+    return st;
 }
 
 static enum kl_status purge_finished(struct kl_call *call, enum kl_status status,
@@ -431,6 +435,7 @@ static enum kl_status plan_claim(struct kl_call *call, Kluis__Store__VaultRecord
     command.op_case = KLUIS__LOG__COMMAND__OP_VAULT_CLAIM;
     command.vault_claim = &claim;
     st = st == KL_OK ? kl_plan_propose(call, &command, false, claimed, plan) : st;
+    plan->copy = KL_COPY_NONE; /* A claim may never become a vault. */
     kl_buf_wipe(&wrapped);
     return st;
 }

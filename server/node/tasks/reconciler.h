@@ -59,9 +59,10 @@ KL_MUST_USE enum kl_status kl_reconciler_new(const struct kl_reconciler_options 
 void kl_reconciler_stop(struct kl_reconciler *reconciler);
 void kl_reconciler_free(struct kl_reconciler *reconciler); /* NULL is allowed */
 /* Asks the reconciler to register the new data directory with which node_id tries to connect, and
- * to call `done` with the result. Succeeds only on the metadata group's leader. */
+ * to call `done` with the result. Succeeds only on the metadata group's leader. The command
+ * carries `copy`, which is borrowed until then and may be NULL. */
 void kl_reconciler_replace(struct kl_reconciler *reconciler, uint64_t node_id,
-                           kl_group_done_fn done, void *arg);
+                           Kluis__Log__AuditCopy *copy, kl_group_done_fn done, void *arg);
 uint64_t kl_reconciler_purged(const struct kl_reconciler *reconciler);
 /* Finds the failing lifetime actions of a group. There are none unless this node leads it. */
 void kl_reconciler_failures(const struct kl_reconciler *reconciler,

@@ -15,8 +15,8 @@ enum { RECENT_US = 1000000 };
 /* ---- data directories ---- */
 
 static void propose_register(struct kl_reconciler *s, struct kl_group_work *w, uint64_t node_id,
-                             const uint8_t uuid[KL_ID_LEN], bool replace, kl_group_done_fn done,
-                             void *arg)
+                             const uint8_t uuid[KL_ID_LEN], bool replace,
+                             Kluis__Log__AuditCopy *audit, kl_group_done_fn done, void *arg)
 {
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__NodeRegister reg = KLUIS__LOG__NODE_REGISTER__INIT;
@@ -41,6 +41,7 @@ static void propose_register(struct kl_reconciler *s, struct kl_group_work *w, u
     }
     command.op_case = KLUIS__LOG__COMMAND__OP_NODE_REGISTER;
     command.node_register = &reg;
+    command.audit = audit;
     if (kl_reconciler_propose(w, &command, done, arg)) {
         kl_log(KL_LOG_INFO, "reconciler", "data directory registered node=%llu replace=%d",
                (unsigned long long)node_id, replace);
@@ -84,12 +85,12 @@ void kl_registry_fill(struct kl_reconciler *s, struct kl_group_work *w, const st
         uint8_t uuid[KL_ID_LEN];
 
         if (s->o.accepted_uuid(s->o.env->ctx, i, uuid) && to_be_registered(view, id)) {
-            propose_register(s, w, id, uuid, false, NULL, NULL);
+            propose_register(s, w, id, uuid, false, NULL, NULL, NULL);
             return; /* Only one registration is proposed in each round. */
         }
         if (fills_vacancy(s, view, id, uuid)) {
             s->filled_vacancy_us = kl_clock_mono_us(s->o.env->clock);
-            propose_register(s, w, id, uuid, true, NULL, NULL);
+            propose_register(s, w, id, uuid, true, NULL, NULL, NULL);
             return;
         }
     }
@@ -97,8 +98,8 @@ void kl_registry_fill(struct kl_reconciler *s, struct kl_group_work *w, const st
 
 /* ---- replacing a node ---- */
 
-void kl_reconciler_replace(struct kl_reconciler *s, uint64_t node_id, kl_group_done_fn done,
-                           void *arg)
+void kl_reconciler_replace(struct kl_reconciler *s, uint64_t node_id, Kluis__Log__AuditCopy *copy,
+                           kl_group_done_fn done, void *arg)
 {
     bool taken = false;
 
@@ -106,6 +107,7 @@ void kl_reconciler_replace(struct kl_reconciler *s, uint64_t node_id, kl_group_d
     if (s->replace_node == 0 && !s->stop) {
         s->replace_node = node_id;
         s->replace_us = kl_clock_mono_us(s->o.env->clock);
+        s->replace_copy = copy;
         s->replace_done = done;
         s->replace_arg = arg;
         taken = true;
@@ -167,6 +169,7 @@ void kl_registry_replace(struct kl_reconciler *s, struct kl_group_work *metadata
     enum kl_status status = KL_OK;
     uint8_t uuid[KL_ID_LEN] = {0};
     enum kl_replace_step step;
+    Kluis__Log__AuditCopy *copy;
     kl_group_done_fn done;
     uint64_t since;
     uint64_t id;
@@ -175,6 +178,7 @@ void kl_registry_replace(struct kl_reconciler *s, struct kl_group_work *metadata
     (void)pthread_mutex_lock(&s->lock);
     id = s->replace_node;
     since = s->replace_us;
+    copy = s->replace_copy;
     done = s->replace_done;
     arg = s->replace_arg;
     (void)pthread_mutex_unlock(&s->lock);
@@ -186,7 +190,7 @@ void kl_registry_replace(struct kl_reconciler *s, struct kl_group_work *metadata
         return;
     }
     if (step == KL_REPLACE_TAKE) {
-        propose_register(s, metadata, id, uuid, true, done, arg);
+        propose_register(s, metadata, id, uuid, true, copy, done, arg);
     } else {
         done(arg, status);
     }

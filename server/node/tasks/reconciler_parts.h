@@ -43,6 +43,7 @@ struct kl_reconciler {
     /* The pending `kluis cluster replace-node` request; guarded by `lock`. */
     uint64_t replace_node; /* The id of the node to replace; 0 if no request is pending. */
     uint64_t replace_us;   /* Monotonic time at which the request arrived. */
+    Kluis__Log__AuditCopy *replace_copy;
     kl_group_done_fn replace_done;
     void *replace_arg;
     uint64_t filled_vacancy_us; /* Monotonic, or 0. Only the reconciler thread uses it. */

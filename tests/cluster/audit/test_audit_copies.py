@@ -46,7 +46,7 @@ def essence(records):
 
 
 def make_changes(c):
-    c.kluis("vault create --name brief --retention-days 7")
+    c.kluis("vault create --name brief --retention-days 7 --enable-rbac-authorization")
     c.kluis("secret set --vault-name brief --name old --value v")
     c.kluis("secret delete --vault-name brief --name old")
     https = c.as_owner("team", 1)
@@ -86,6 +86,7 @@ def records_outlive_their_node(c):
     after = changes(["n1 unreachable"])
     assert essence(after) == essence(before), after
     assert essence(c.vault("team", 2).list(path)) == essence(listed)
+    assert c.search("--vault-name brief --operation VaultPut --result OK", c.owner, ["n1 unreachable"])
     c.start(1)
     c.await_node(1)
     assert changes() == before
@@ -158,11 +159,19 @@ def a_purge_has_one_record(c):
     raise AssertionError("n1 was never killed during a purge")
 
 
+def changes_of_the_cluster_have_copies(c):
+    c.kluis("operator export-recovery --directory .")
+    c.await_audit_copies("Recovery/Export", 1)
+    c.replace(3, keep_log=False)
+    c.await_audit_copies("Cluster/ReplaceNode", 1)
+
+
 def main():
     with ShortDays(*sys.argv[1:3]) as cluster:
         cluster.prepare()
         cluster.lead(1)
-        for step in make_changes, records_outlive_their_node, a_set_leaves_a_gap, a_purge_has_one_record:
+        for step in (make_changes, records_outlive_their_node, a_set_leaves_a_gap, a_purge_has_one_record,
+                     changes_of_the_cluster_have_copies):
             step(cluster)
 
 

@@ -100,6 +100,7 @@ def main():
 
         print("After wrong clocks were confirmed and then corrected, --step keeps the allowance.")
         cluster.kluis("cluster confirm-time")
+        cluster.await_audit_copies("Cluster/ConfirmTime", 1)
         cluster.await_hold(False)
         cluster.set_clock_error(0)
         cluster.await_hold(True)
@@ -119,6 +120,7 @@ def main():
         cluster.check_recoverable(held=True)
         assert cluster.kluis("cluster confirm-time")["after"]["timeMs"] / 1000 > time.time() - HOUR
         cluster.kluis("cluster confirm-time --step")
+        cluster.await_audit_copies("Cluster/ConfirmTime", 2)
         done = cluster.attempt("vault rollback --name team --to 1h --dry-run")
         assert done.returncode == 10 and "differed from the clocks" in done.stdout, done
         cluster.check_day_of_grace()

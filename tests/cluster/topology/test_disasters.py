@@ -165,6 +165,7 @@ def recovered_vault_group():
         c.kluis("vault resolve --name left --group 1 --discard --proof-file proof")
         c.kluis("vault resolve --name purged --group 1 --keep --proof-file proof")
         c.kluis("vault resolve --name came --group 1 --discard --proof-file proof")
+        c.await_audit_copies("Moves/Resolve", 3)
         until("the restore", lambda: c.succeeds("vault restore --file came.vault --with-access --timeout 2"))
         assert c.copies() == {} and all(map(c.serves, ("stays", "left", "purged", "came")))
         c.kluis("vault move --name left --location west")

@@ -3,6 +3,7 @@
  * have run, every registered name must have its vault, every vault must have its name, and the
  * reply that the caller received must be true.
  */
+#include "server/core/level.h"
 #include "server/retention/vault_reconciler.h"
 #include "tests/unit/rpc/fixtures/fixture.h"
 
@@ -291,6 +292,26 @@ TEST(spans, full_disk)
         settle(f);
         CHECK(whole(f, "team"));
         fix_free(f);
+    }
+}
+
+/* The replicas get the record of a creation exactly if the vault comes to exist. */
+TEST(spans, only_a_vault_has_a_copy_of_its_creation)
+{
+    for (enum fake_fault fault = 0; fault < FAKE_FAULTS; fault++) {
+        for (unsigned n = 1; n <= 3; n++) {
+            struct fix *f = fix_new(1);
+
+            fix_raise(f, 0, KL_LEVEL_20);
+            fix_raise(f, 1, KL_LEVEL_20);
+            fake_fault_at(n, fault);
+            (void)create(f, "team");
+            fake_fault_at(0, fault);
+            settle(f);
+            CHECK_EQ(fake_store_copies(f->stores[0]), 0);
+            CHECK_EQ(fake_store_copies(f->stores[1]), whole(f, "team"));
+            fix_free(f);
+        }
     }
 }
 
