@@ -34,6 +34,8 @@ enum {
     RESERVE_BYTES = 16 << 20,
     /* While changes follow each other this quickly, the mark for a crash stays between them. */
     LINGER_MS = 10,
+    /* The reserve is checked this often, because a program that truncates the file frees it. */
+    RESERVE_CHECK_MS = 1000,
 };
 
 struct kl_audit {
@@ -353,6 +355,9 @@ static void wait_for_work(struct kl_audit *a)
          kl_long_term_should_retry(a->long_term)) &&
         (due_ms < 0 || due_ms > KL_AUDIT_AGAIN_MS)) {
         due_ms = KL_AUDIT_AGAIN_MS;
+    }
+    if (a->reserve.bytes != 0 && (due_ms < 0 || due_ms > RESERVE_CHECK_MS)) {
+        due_ms = RESERVE_CHECK_MS;
     }
     if (due_ms < 0) {
         rc = sem_wait(&a->wake);

@@ -47,7 +47,9 @@ struct kl_audit_options {
     /* Number of rotated files to keep, 0 to KL_AUDIT_FILES_MAX. PATH.1 is the newest. */
     unsigned files_max;
     size_t long_term_bytes; /* The size limit of the long-term log in data_dir, or 0 for none. */
-    uint64_t long_term_ms;  /* How far back that log must reach. */
+    /* If not 0, a lower limit that suits the disk. A log that is already larger keeps its size. */
+    size_t long_term_fit_bytes;
+    uint64_t long_term_ms; /* How far back that log must reach. */
     enum kl_audit_format format;
     bool to_syslog; /* Also send records to syslog, with facility authpriv and severity info. */
     const char *syslog_path; /* The syslog socket; NULL means /dev/log. */

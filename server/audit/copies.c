@@ -24,6 +24,7 @@ enum kl_status kl_copies_open(const struct kl_audit_options *o, struct kl_copies
     }
     own.format = KL_AUDIT_KLUIS;
     own.long_term_bytes /= KL_AUDIT_COPIES_PART;
+    own.long_term_fit_bytes /= KL_AUDIT_COPIES_PART;
     st = kl_long_term_open(&own, KL_AUDIT_LONG_TERM_DIR "/copies.log", NULL, &c->log);
     if (st != KL_OK) {
         kl_free(c);

@@ -90,6 +90,33 @@ static void enforce_limit(struct kl_long_term *l)
     }
 }
 
+/* Lowers the limit towards fit_bytes, as far as enforce_limit() then still keeps every file. */
+static void lower_limit(struct kl_long_term *l, size_t fit_bytes)
+{
+    const uint64_t open_bytes = l->file.trail.size;
+    struct kl_trail_files files;
+    uint64_t bytes = 0;
+
+    if (fit_bytes == 0 || kl_trail_list(&l->file.trail, &files) != KL_OK) {
+        return;
+    }
+    for (size_t i = 0; i < files.n; i++) {
+        bytes += files.list[i].age == 0 ? 0 : files.list[i].end.end;
+    }
+    /* The open file has a part of its own, unless the next write would rotate it. */
+    bytes += open_bytes > bytes / (PARTS - 1) ? open_bytes : 0;
+    bytes = (bytes / (PARTS - 1) + 1) * PARTS;
+    bytes = bytes > fit_bytes ? bytes : fit_bytes;
+    if (bytes < l->bytes_max) {
+        l->bytes_max = (size_t)bytes;
+        l->file.trail.file_max = l->bytes_max / PARTS;
+        kl_log(KL_LOG_INFO, "audit",
+               "the long-term audit log gets a lower size limit, so that it fits the disk "
+               "file=%s bytes=%zu",
+               l->file.trail.path, l->bytes_max);
+    }
+}
+
 static bool take_allowance(struct kl_long_term *l, const char *principal, size_t n)
 {
     uint64_t *refilled_ms =
@@ -163,6 +190,7 @@ enum kl_status kl_long_term_open(const struct kl_audit_options *o, const char *n
     (void)pthread_mutex_init(&l->coverage.lock, NULL);
     st = open_files(l, &own);
     if (st == KL_OK) {
+        lower_limit(l, o->long_term_fit_bytes);
         enforce_limit(l);
         kl_audit_reserve_init(&l->reserve, &l->file.trail, o->data_dir, RESERVE_BYTES);
         *out = l;

@@ -19,6 +19,7 @@ enum {
     STORE_BYTES = KL_STORE_BALLAST / 3 * 2,
     NODE_BYTES = 256 << 20, /* An empty node needs about this much for Raft logs and ballast. */
     OWN_DISK_PERCENT = 75,  /* The logs' part of a file system that does not have the stores. */
+    FILES_PART = 3, /* The audit files keep this fraction of the logs' part, if they need it. */
     FILE_BYTES_MIN = 4 * KL_AUDIT_LINE_MAX,
 };
 
@@ -82,22 +83,20 @@ void kl_audit_reserve_init(struct kl_audit_reserve *r, struct kl_trail *t, const
 void kl_audit_reserve_update(struct kl_audit_reserve *r, struct kl_trail *t, size_t n)
 {
     r->unchecked += n;
-    if (r->bytes != 0 && (r->low || r->unchecked >= least(CHECK_BYTES, r->bytes / 8))) {
+    if (r->bytes != 0 && (n == 0 || r->low || r->unchecked >= least(CHECK_BYTES, r->bytes / 8))) {
         check(r, t);
     }
 }
 
 /* ---- size limits ---- */
 
-/* Returns the factor, at most 1, by which `wanted` bytes fit into the logs' part of a disk. */
-static double fit(const char *dir, const char *data_dir, uint64_t wanted)
+/* Returns the logs' part of a disk. */
+static uint64_t part_of(const char *dir, const char *data_dir)
 {
     const uint64_t total = total_of(dir);
-    const uint64_t part = is_same_disk(dir, data_dir)
-                              ? (total - least(total / 2, NODE_BYTES)) / KL_AUDIT_DISK_PART
-                              : total / 100 * OWN_DISK_PERCENT;
 
-    return wanted <= part ? 1 : (double)part / (double)wanted;
+    return is_same_disk(dir, data_dir) ? (total - least(total / 2, NODE_BYTES)) / KL_AUDIT_DISK_PART
+                                       : total / 100 * OWN_DISK_PERCENT;
 }
 
 void kl_audit_fit_limits(struct kl_audit_options *o)
@@ -105,9 +104,8 @@ void kl_audit_fit_limits(struct kl_audit_options *o)
     const uint64_t files = kl_audit_bytes_max(o->file_max, o->files_max, 0);
     const uint64_t long_term = kl_audit_bytes_max(0, 0, o->long_term_bytes);
     char path[PATH_MAX], long_term_dir[PATH_MAX];
-    double files_factor, long_term_factor;
+    uint64_t files_room, long_term_room;
     const char *dir;
-    bool together;
 
     if (o->path == NULL || o->data_dir == NULL) {
         return;
@@ -116,18 +114,24 @@ void kl_audit_fit_limits(struct kl_audit_options *o)
     (void)snprintf(long_term_dir, sizeof long_term_dir, "%s/" KL_AUDIT_LONG_TERM_DIR, o->data_dir);
     (void)mkdir(long_term_dir, 0700); /* It may also be a link to another disk. */
     dir = dirname(path);
-    together = is_same_disk(dir, long_term_dir);
-    files_factor = fit(dir, o->data_dir, files + (together ? long_term : 0));
-    long_term_factor = together ? files_factor : fit(long_term_dir, o->data_dir, long_term);
-    if (files_factor < 1 || long_term_factor < 1) {
-        const size_t file_max = (size_t)((double)o->file_max * files_factor);
+    files_room = part_of(dir, o->data_dir);
+    long_term_room = part_of(long_term_dir, o->data_dir);
+    if (is_same_disk(dir, long_term_dir)) {
+        long_term_room = files_room - least(files, files_room / FILES_PART);
+        files_room -= least(long_term, long_term_room);
+    }
+    if (files > files_room) {
+        const size_t file_max = (size_t)(files_room / (o->files_max + 1));
 
         o->file_max = file_max > FILE_BYTES_MIN ? file_max : FILE_BYTES_MIN;
-        o->long_term_bytes = (size_t)((double)o->long_term_bytes * long_term_factor);
         kl_log(KL_LOG_INFO, "audit",
-               "the audit logs get lower size limits, so that they fit the disk "
-               "audit_file_bytes=%zu audit_long_term_bytes=%zu",
-               o->file_max, o->long_term_bytes);
+               "the audit files get a lower size limit, so that they fit the disk "
+               "audit_file_bytes=%zu",
+               o->file_max);
+    }
+    if (long_term > long_term_room) {
+        o->long_term_fit_bytes =
+            (size_t)(long_term_room / (KL_AUDIT_COPIES_PART + 1) * KL_AUDIT_COPIES_PART);
     }
 }
 

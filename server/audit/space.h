@@ -25,11 +25,12 @@ struct kl_audit_reserve {
  * there is none. */
 void kl_audit_reserve_init(struct kl_audit_reserve *r, struct kl_trail *t, const char *data_dir,
                            size_t most);
-/* Notes a write of n bytes. From time to time, and always while space is low, it replenishes the
- * reserve and updates the three flags. */
+/* Notes a write of n bytes. From time to time, and always if n is 0 or space is low, it replenishes
+ * the reserve and updates the three flags. */
 void kl_audit_reserve_update(struct kl_audit_reserve *r, struct kl_trail *t, size_t n);
 
-/* Lowers the size limits in `o` in proportion, if the logs could take too much of their disks. */
+/* Lowers file_max, and then sets long_term_fit_bytes, if the logs could take too much of their
+ * disks. */
 void kl_audit_fit_limits(struct kl_audit_options *o);
 
 #endif

@@ -659,8 +659,8 @@ static const struct kind {
      "Remove the cause, which the node's log names. If this problem stays, restart the node."},
     {"audit_long_term_filling", KL_SEVERITY_WARNING, NODE_MAY_RESTART, long_term_audit_fills,
      "the long-term audit log is filling up, and drops its oldest records when it is full",
-     "Check the job that uses the named principal. Then raise audit_long_term_bytes, and restart "
-     "the node."},
+     "Check the job that uses the named principal. Then raise audit_long_term_bytes, enlarge a "
+     "small disk, and restart the node."},
     {"reload_refused", KL_SEVERITY_NOTICE, NODE_MAY_RESTART, reload_was_refused,
      "the last reload was refused, so the earlier settings and static tokens still apply",
      "Remove the cause, then reload the node again."},

@@ -2,6 +2,7 @@
 #include "tests/unit/audit/trail_files.h"
 
 #include "server/audit/repeats.h"
+#include "server/audit/space.h"
 #include "server/runtime/clock.h"
 
 #include <fcntl.h>
@@ -30,6 +31,16 @@ int fstatvfs(int fildes, struct statvfs *buf)
     return 0;
 }
 
+static _Atomic uint64_t disk_bytes; /* 0 means no limit. */
+
+/* Replaces the C library's function. */
+int statvfs(const char *file, struct statvfs *buf)
+{
+    (void)file;
+    *buf = (struct statvfs){.f_blocks = disk_bytes, .f_frsize = 1};
+    return 0;
+}
+
 struct log {
     char path[TRAIL_PATH_LEN], data_dir[TRAIL_PATH_LEN], long_term[PATH_LEN], coverage[PATH_LEN];
     struct kl_audit_options o;
@@ -54,12 +65,16 @@ static void prepare(struct log *l, enum kl_audit_format format)
     l->o.coverage_path = l->coverage;
     l->o.data_dir = l->data_dir;
     free_bytes = UINT64_MAX;
+    disk_bytes = 0;
 }
 
 static void restart(struct log *l)
 {
+    struct kl_audit_options fitted = l->o;
+
     kl_audit_free(l->audit);
-    l->audit = trail_open(&l->o);
+    kl_audit_fit_limits(&fitted);
+    l->audit = trail_open(&fitted);
 }
 
 /* Gives each record a later time, because files this small could begin in the same millisecond. */
@@ -341,6 +356,94 @@ TEST(long_term, unusable_files_stop_no_call)
     restart(&l);
     put_reads(&l, 500);
     check_purges(&l, 1, DROPPED, 0);
+    kl_audit_free(l.audit);
+}
+
+/* ---- disk space ---- */
+
+static size_t bytes_of(const char *path)
+{
+    struct trail_files files;
+    size_t bytes = 0;
+
+    trail_read(path, &files);
+    for (size_t i = 0; i < files.n; i++) {
+        bytes += files.list[i].n;
+    }
+    trail_free(&files);
+    return bytes;
+}
+
+static void put_purges_of_many(struct log *l, unsigned n)
+{
+    char principal[16];
+
+    for (unsigned i = 0; i < n; i++) {
+        (void)snprintf(principal, sizeof principal, "p%u", l->purges);
+        put_purges(l, principal, 1, 0);
+    }
+}
+
+TEST(space, the_audit_files_yield_to_the_long_term_log)
+{
+    struct log l;
+
+    prepare(&l, KL_AUDIT_KLUIS);
+    disk_bytes = 15 << 20;
+    l.o.file_max = 64 << 20;
+    restart(&l);
+    put_first_purge(&l);
+    put_purges_of_many(&l, 400);
+    CHECK(bytes_of(l.long_term) > 400 * 150);
+    kl_audit_free(l.audit);
+}
+
+/* A log that is too large for its disk keeps its size, however often the node restarts. */
+TEST(space, a_lower_limit_deletes_nothing)
+{
+    size_t bytes;
+    struct log l;
+
+    prepare(&l, KL_AUDIT_KLUIS);
+    restart(&l);
+    put_first_purge(&l);
+    put_purges_of_many(&l, 1000);
+    bytes = bytes_of(l.long_term);
+    disk_bytes = 1 << 20;
+    restart(&l);
+    put_purges(&l, "officer", 1, 0);
+    CHECK(bytes_of(l.long_term) > bytes);
+    for (unsigned i = 0; i < 10; i++) {
+        put_purges_of_many(&l, 130);
+        restart(&l);
+    }
+    CHECK(bytes_of(l.long_term) < bytes / 4 * 5);
+    kl_audit_free(l.audit);
+}
+
+static bool has_reserve(const struct log *l)
+{
+    struct stat s;
+
+    return stat(l->path, &s) == 0 && (size_t)s.st_blocks * 512 >= l->o.file_max / 2;
+}
+
+/* logrotate's copytruncate frees the reserve, and the disk may fill before the next record. */
+TEST(space, the_reserve_returns_after_a_truncation)
+{
+    struct log l;
+
+    prepare(&l, KL_AUDIT_KLUIS);
+    l.o.file_max = 1 << 20;
+    restart(&l);
+    put_reads(&l, 1);
+    if (has_reserve(&l)) { /* Not every file system can preallocate. */
+        CHECK_EQ(truncate(l.path, 0), 0);
+        for (unsigned i = 0; !has_reserve(&l); i++) {
+            CHECK(i < 30000);
+            (void)usleep(1000);
+        }
+    }
     kl_audit_free(l.audit);
 }
 
