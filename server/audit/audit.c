@@ -23,11 +23,11 @@
 #include <assert.h>
 #include <errno.h>
 #include <semaphore.h>
-#include <signal.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <string.h>
 #include <time.h>
+#include <unistd.h>
 
 enum sink { TO_FILE, TO_SYSLOG, TO_STDOUT, SINKS };
 enum {
@@ -46,8 +46,7 @@ struct kl_audit {
     atomic_bool spent; /* The file is the only sink, and its reserve is spent. */
     struct kl_refusals refusals;
     struct kl_repeats repeats;
-    struct kl_long_term *long_term;
-    struct kl_copies *copies;
+    struct kl_long_term *long_term, *copies;
     /* The calls of kl_audit_change_begin() without a record yet, by their `long_term`. */
     atomic_uint changes[2];
     _Atomic uint64_t changed_ms, linger_until_ms; /* Both are monotonic; the second may be 0. */
@@ -317,15 +316,20 @@ static void write_all(struct kl_audit *a, const char *lines, size_t n, size_t re
     write_lines(a, lines, n, records, false);
 }
 
-/* Writes one line to every sink and to the long-term log, as the writer. */
+/* Writes one line to every sink and posts it to the long-term log, as the writer. */
 static void write_long_term(struct kl_audit *a, const char *principal, const char *line, size_t n)
 {
     write_all(a, line, n, 1);
-    kl_long_term_write(a->long_term, principal, line, n,
-                       a->unreported[TO_FILE] == 0 ? &a->file.trail : NULL);
-    save_run(a);
-    if (kl_long_term_needs_update(a->long_term) || kl_long_term_should_retry(a->long_term)) {
-        schedule_coverage(a);
+    kl_long_term_post(a->long_term, principal, line, n,
+                      a->unreported[TO_FILE] == 0 ? &a->file.trail : NULL);
+}
+
+/* Saves the flags for a crash, unless they already include these. */
+static void mark_run(struct kl_audit *a, unsigned flags)
+{
+    if (a->to[TO_FILE] && (a->marked & flags) != flags && kl_writer_enter(&a->writer, true)) {
+        save_run(a);
+        kl_writer_leave(&a->writer);
     }
 }
 
@@ -351,8 +355,7 @@ static void wait_for_work(struct kl_audit *a)
     if (a->linger_until_ms != 0 && (due_ms < 0 || due_ms > 5 * LINGER_MS)) {
         due_ms = 5 * LINGER_MS;
     }
-    if ((a->owing || a->writer.keeps || a->spent || a->repeats.on_reserve ||
-         kl_long_term_should_retry(a->long_term)) &&
+    if ((a->owing || a->writer.keeps || a->spent || a->repeats.on_reserve) &&
         (due_ms < 0 || due_ms > KL_AUDIT_AGAIN_MS)) {
         due_ms = KL_AUDIT_AGAIN_MS;
     }
@@ -433,6 +436,9 @@ static void write_posted(struct kl_audit *a)
         kl_writer_leave(&a->writer);
         at += n;
     }
+    if (lines.len != 0) {
+        kl_long_term_await(a->long_term);
+    }
     kl_buf_wipe(&lines);
     (void)atomic_fetch_sub(&a->work, ended);
 }
@@ -442,7 +448,7 @@ static void *run(void *arg)
     struct kl_audit *a = arg;
     bool stop;
 
-    kl_long_term_update(a->long_term);
+    (void)pthread_setname_np(pthread_self(), "kluis-audit");
     do {
         wait_for_work(a);
         stop = atomic_load(&a->stop);
@@ -450,35 +456,18 @@ static void *run(void *arg)
             write_repeats(a);
         }
         write_posted(a);
+        if (stop) {
+            kl_long_term_report(a->long_term);
+        }
         (void)kl_writer_enter(&a->writer, false);
         write_refused(a, stop);
-        (void)kl_long_term_report(a->long_term, stop);
         write_all(a, NULL, 0, 0);
         kl_writer_leave(&a->writer);
         if (atomic_exchange(&a->coverage_due, false) || atomic_load(&a->coverage.unsaved)) {
             (void)kl_coverage_update(&a->coverage, false, NULL);
         }
-        kl_long_term_update(a->long_term);
     } while (!stop);
     return NULL;
-}
-
-static enum kl_status start(struct kl_audit *a)
-{
-    sigset_t all;
-    sigset_t old;
-    int rc;
-
-    /* The audit thread blocks all signals, because another thread handles them. */
-    (void)sigfillset(&all);
-    (void)pthread_sigmask(SIG_SETMASK, &all, &old);
-    rc = pthread_create(&a->thread, NULL, run, a);
-    (void)pthread_sigmask(SIG_SETMASK, &old, NULL);
-    if (rc != 0) {
-        return KL_NO_MEMORY;
-    }
-    (void)pthread_setname_np(a->thread, "kluis-audit");
-    return KL_OK;
 }
 
 /* ---- opening and closing ---- */
@@ -490,7 +479,7 @@ static void release(struct kl_audit *a)
 
     kl_audit_file_close(&a->file);
     kl_long_term_free(a->long_term);
-    kl_copies_free(a->copies);
+    kl_long_term_free(a->copies);
     if (a->running) {
         kl_coverage_end_run(&a->coverage, a->run_flags, last_ms);
     }
@@ -530,7 +519,7 @@ static enum kl_status begin_run(struct kl_audit *a, const struct kl_audit_option
     if ((missing & (KL_RUN_RECENT_COPIES | KL_RUN_EARLIER_COPIES)) != 0) {
         kl_long_term_lose(a->long_term,
                           (missing & KL_RUN_EARLIER_COPIES) != 0 ? 0 : unwritten_since_ms(a));
-        (void)kl_long_term_report(a->long_term, true);
+        kl_long_term_report(a->long_term);
     }
     if ((missing & KL_RUN_RECENT_RECORDS) != 0) {
         note_earlier_loss(a, a->unreported[TO_FILE] == 0);
@@ -581,7 +570,7 @@ enum kl_status kl_audit_open(const struct kl_audit_options *o, struct kl_audit *
     a->unreported[TO_FILE] = a->coverage.values[KL_COVERAGE_UNREPORTED];
     atomic_store(&a->owing, a->to[TO_FILE] && a->unreported[TO_FILE] != 0);
     st = st == KL_OK && a->to[TO_FILE] ? begin_run(a, o, err, err_len) : st;
-    if (st == KL_OK && is_on(a) && start(a) != KL_OK) {
+    if (st == KL_OK && is_on(a) && !kl_os_thread_start(&a->thread, run, a)) {
         (void)snprintf(err, err_len, "cannot start the thread that writes the audit log");
         st = KL_NO_MEMORY;
     }
@@ -648,18 +637,13 @@ void kl_audit_flush(struct kl_audit *audit, struct kl_audit_batch *batch)
 void kl_audit_change_begin(struct kl_audit *audit, bool long_term)
 {
     const uint64_t time_ms = now_ms();
-    const unsigned flags = flags_of_change(long_term);
 
     audit->changes[long_term]++;
     if (time_ms < atomic_exchange(&audit->changed_ms, time_ms) + LINGER_MS &&
         atomic_exchange(&audit->linger_until_ms, time_ms + LINGER_MS) == 0) {
         (void)sem_post(&audit->wake);
     }
-    if (audit->to[TO_FILE] && (audit->marked & flags) != flags &&
-        kl_writer_enter(&audit->writer, true)) {
-        save_run(audit);
-        kl_writer_leave(&audit->writer);
-    }
+    mark_run(audit, flags_of_change(long_term));
 }
 
 void kl_audit_keep_copies(struct kl_audit *audit, const char *principal, struct kl_bytes lines)
@@ -676,6 +660,8 @@ static void add_long_term(struct kl_audit *a, const struct kl_audit_record *reco
     if (kl_writer_enter(&a->writer, true)) {
         write_long_term(a, record->principal == NULL ? "" : record->principal, line, n);
         kl_writer_leave(&a->writer);
+        kl_long_term_await(a->long_term);
+        mark_run(a, kl_long_term_has_loss(a->long_term) ? KL_RUN_EARLIER_COPIES : 0);
     } else {
         kl_long_term_lose(a->long_term, record->time_ms);
         skip(a, 1);
@@ -760,7 +746,7 @@ bool kl_audit_long_term_fills(struct kl_audit *audit, struct kl_audit_usage *out
 
 bool kl_audit_long_term_fails(const struct kl_audit *audit)
 {
-    return kl_long_term_fails(audit->long_term);
+    return kl_long_term_fails(audit->long_term) || kl_long_term_fails(audit->copies);
 }
 
 bool kl_audit_is_on(const struct kl_audit *audit)

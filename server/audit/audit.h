@@ -156,7 +156,8 @@ void kl_audit_change_begin(struct kl_audit *audit, bool long_term);
 /* Appends a record to `lines` in the form of a copy (copies.h), which names this node. */
 KL_MUST_USE enum kl_status kl_audit_format_copy(const struct kl_audit_record *record,
                                                 uint64_t node_id, struct kl_buf *lines);
-/* Keeps the copies that an applied command has carried, blocking on the disk. */
+/* Keeps the copies that an applied command has carried. It waits for the disk for at most
+ * KL_AUDIT_WAIT_MS. */
 void kl_audit_keep_copies(struct kl_audit *audit, const char *principal, struct kl_bytes lines);
 
 /* These are for background work, whose threads must not wait for the audit disk. kl_audit_post()
@@ -213,7 +214,7 @@ struct kl_audit_usage {
 };
 /* Returns true, and sets *out, if the usage has reached half of the limit. Does not block. */
 bool kl_audit_long_term_fills(struct kl_audit *audit, struct kl_audit_usage *out);
-/* Returns true while the long-term log cannot be written. */
+/* Returns true while the long-term log or the copies cannot be written. */
 bool kl_audit_long_term_fails(const struct kl_audit *audit);
 
 /* ---- searching the audit log ---- */

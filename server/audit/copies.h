@@ -6,7 +6,8 @@
  * From feature level 20, a command whose record belongs in the long-term log carries that record
  * (AuditCopy in proto/command.proto). Each replica appends it to DATA_DIR/long-term-audit/copies.log
  * when the command succeeds, and before the store has its effect. A crash can therefore repeat a
- * copy, but not skip it. A replica that receives a snapshot lacks the copies that the sender has.
+ * copy, but not skip it, unless the disk of the copies hangs: the group then continues. A replica
+ * that receives a snapshot lacks the copies that the sender has.
  *
  * The files follow the rules of the long-term log (long_term.h), with half of its size. Their lines
  * have the format KL_AUDIT_KLUIS, the time of the proposal, and the detail "copied_from" with the
@@ -20,15 +21,13 @@
 
 #include "server/audit/long_term.h"
 
-/* Any thread may call these functions, which accept NULL for a node without copies. */
-struct kl_copies;
-
-/* Opens the files, with the errors of kl_long_term_open(). */
-KL_MUST_USE enum kl_status kl_copies_open(const struct kl_audit_options *o, struct kl_copies **out);
-void kl_copies_free(struct kl_copies *c);
-/* Appends lines, blocking on the disk. */
-void kl_copies_write(struct kl_copies *c, const char *principal, struct kl_bytes lines);
+/* Opens the files, with the errors of kl_long_term_open(). The functions of long_term.h work on
+ * the result, and the next two accept NULL as they do. */
+KL_MUST_USE enum kl_status kl_copies_open(const struct kl_audit_options *o,
+                                          struct kl_long_term **out);
+/* Appends lines, and waits for the disk like kl_long_term_await(). */
+void kl_copies_write(struct kl_long_term *c, const char *principal, struct kl_bytes lines);
 /* Implements a step of kl_audit_search() in the copies. */
-KL_MUST_USE enum kl_status kl_copies_search(struct kl_copies *c, struct kl_audit_search *s);
+KL_MUST_USE enum kl_status kl_copies_search(struct kl_long_term *c, struct kl_audit_search *s);
 
 #endif

@@ -3,16 +3,19 @@
 
 #include "common/alloc.h"
 #include "common/hash.h"
+#include "common/os/os.h"
 #include "server/audit/coverage.h"
 #include "server/audit/file.h"
 #include "server/audit/line.h"
 #include "server/audit/space.h"
+#include "server/audit/writer.h"
 #include "server/runtime/clock.h"
 #include "server/runtime/log.h"
 
 #include <inttypes.h>
 #include <libgen.h>
 #include <limits.h>
+#include <semaphore.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -35,14 +38,20 @@ struct kl_long_term {
     struct kl_audit_file file;
     struct kl_audit_reserve reserve;
     struct kl_coverage coverage;
-    uint64_t
-        refilled_ms[ALLOWANCES]; /* The monotonic time at which each allowance is full again. */
+    struct kl_writer writer;
+    pthread_t thread;
+    sem_t wake;
+    bool started;
+    atomic_bool stop;
+    _Atomic uint64_t waits_since_ms;  /* When a line was last posted while the disk responded. */
     _Atomic uint64_t limits_until_ms; /* The allowances apply until this time. */
-    uint64_t report_ms; /* The monotonic time before which no further loss is reported. */
+    _Atomic uint64_t report_ms; /* The monotonic time before which no further loss is reported. */
     atomic_bool fails;
-    atomic_bool files_changed;
+    bool files_changed;
     pthread_mutex_t lock; /* Guards the members below, and is never held during I/O. */
     _Atomic uint64_t lost, lost_since_ms; /* These two may be read without the lock. */
+    uint64_t
+        refilled_ms[ALLOWANCES]; /* The monotonic time at which each allowance is full again. */
     struct kl_audit_usage usage;
     uint64_t fills_until_ms; /* At this time, enough records are old enough to be dropped. */
 };
@@ -122,16 +131,22 @@ static bool take_allowance(struct kl_long_term *l, const char *principal, size_t
     uint64_t *refilled_ms =
         &l->refilled_ms[kl_hash(KL_HASH_START, principal, strlen(principal)) % ALLOWANCES];
     const uint64_t now_ms = kl_clock_mono_us(&kl_real_clock) / 1000;
-    const uint64_t debt_ms = *refilled_ms > now_ms ? *refilled_ms - now_ms : 0;
+    uint64_t debt_ms;
+    bool allowed;
 
-    if (debt_ms > l->keep_ms / 64) {
-        return false;
+    (void)pthread_mutex_lock(&l->lock);
+    debt_ms = *refilled_ms > now_ms ? *refilled_ms - now_ms : 0;
+    allowed = debt_ms <= l->keep_ms / 64;
+    if (allowed) {
+        *refilled_ms = now_ms + debt_ms + 2 * l->keep_ms * n / l->bytes_max;
     }
-    *refilled_ms = now_ms + debt_ms + 2 * l->keep_ms * n / l->bytes_max;
-    return true;
+    (void)pthread_mutex_unlock(&l->lock);
+    return allowed;
 }
 
 /* ---- opening and closing ---- */
+
+static void *run(void *arg);
 
 static void make_folder(const char *path)
 {
@@ -188,27 +203,41 @@ enum kl_status kl_long_term_open(const struct kl_audit_options *o, const char *n
     l->keep_ms = o->long_term_ms;
     (void)pthread_mutex_init(&l->lock, NULL);
     (void)pthread_mutex_init(&l->coverage.lock, NULL);
+    (void)sem_init(&l->wake, 0, 0);
+    kl_writer_init(&l->writer);
     st = open_files(l, &own);
     if (st == KL_OK) {
         lower_limit(l, o->long_term_fit_bytes);
         enforce_limit(l);
         kl_audit_reserve_init(&l->reserve, &l->file.trail, o->data_dir, RESERVE_BYTES);
-        *out = l;
-    } else {
-        kl_long_term_free(l);
+        l->started = kl_os_thread_start(&l->thread, run, l);
     }
-    return st;
+    if (!l->started) {
+        kl_long_term_free(l);
+        return st == KL_OK ? KL_NO_MEMORY : st;
+    }
+    (void)pthread_setname_np(l->thread, "kluis-long-term");
+    *out = l;
+    return KL_OK;
 }
 
 void kl_long_term_free(struct kl_long_term *l)
 {
-    if (l != NULL) {
-        kl_audit_file_close(&l->file);
-        (void)pthread_mutex_destroy(&l->coverage.lock);
-        (void)pthread_mutex_destroy(&l->lock);
-        kl_free(l->coverage.path);
-        kl_free(l);
+    if (l == NULL) {
+        return;
     }
+    if (l->started) {
+        l->stop = true;
+        (void)sem_post(&l->wake);
+        (void)pthread_join(l->thread, NULL);
+    }
+    kl_audit_file_close(&l->file);
+    kl_writer_done(&l->writer);
+    (void)sem_destroy(&l->wake);
+    (void)pthread_mutex_destroy(&l->coverage.lock);
+    (void)pthread_mutex_destroy(&l->lock);
+    kl_free(l->coverage.path);
+    kl_free(l);
 }
 
 /* ---- writing ---- */
@@ -226,20 +255,6 @@ static bool append(struct kl_long_term *l, const char *line, size_t n)
     return written;
 }
 
-static bool append_copy(struct kl_long_term *l, const char *line, size_t n,
-                        const struct kl_trail *original)
-{
-    kl_audit_line copy;
-    size_t len = sizeof copy;
-
-    if (original != NULL) {
-        len = (size_t)snprintf(copy, sizeof copy, "%.*s," KL_COPY_OF "%" PRIu64 "-%zu\"}\n",
-                               (int)(n - strlen("}\n")), line, kl_trail_first_ms(original),
-                               original->size);
-    }
-    return len < sizeof copy ? append(l, copy, len) : append(l, line, n);
-}
-
 void kl_long_term_lose(struct kl_long_term *l, uint64_t since_ms)
 {
     if (l == NULL) {
@@ -251,11 +266,12 @@ void kl_long_term_lose(struct kl_long_term *l, uint64_t since_ms)
     }
     l->lost++;
     (void)pthread_mutex_unlock(&l->lock);
+    (void)sem_post(&l->wake);
 }
 
 bool kl_long_term_has_loss(const struct kl_long_term *l)
 {
-    return l != NULL && l->lost != 0;
+    return l != NULL && (l->lost != 0 || l->writer.hangs);
 }
 
 static bool append_report(struct kl_long_term *l)
@@ -275,17 +291,18 @@ static bool append_report(struct kl_long_term *l)
         return false;
     }
     l->lost -= lost;
+    kl_log(KL_LOG_WARN, "audit", "the long-term audit log lacks records file=%s lost=%" PRIu64,
+           l->file.trail.path, lost);
     return true;
 }
 
-bool kl_long_term_report(struct kl_long_term *l, bool now)
+/* Retries after a failure, and reports the losses if that is due. Returns false if the log fails. */
+static bool recover(struct kl_long_term *l)
 {
-    const uint64_t mono_ms = kl_clock_mono_us(&kl_real_clock) / 1000;
+    const bool due = l->stop || kl_clock_mono_us(&kl_real_clock) / 1000 >= l->report_ms;
 
-    if (l == NULL || !l->usable) {
-        return false;
-    }
-    if (l->fails || (l->lost != 0 && (now || mono_ms >= l->report_ms))) {
+    /* A report follows the lines that have waited, because searches rely on the order of times. */
+    if (l->usable && (l->fails || (l->lost != 0 && due && !l->writer.hangs))) {
         make_folder(l->file.trail.path);
         l->fails = !kl_trail_has_room(&l->file.trail, 2 * KL_AUDIT_LINE_MAX) ||
                    (l->lost != 0 && !append_report(l));
@@ -293,32 +310,91 @@ bool kl_long_term_report(struct kl_long_term *l, bool now)
     return !l->fails;
 }
 
-void kl_long_term_write(struct kl_long_term *l, const char *principal, const char *line, size_t n,
-                        const struct kl_trail *original)
+/* Returns a time that no call with an unwritten line precedes. */
+static uint64_t oldest_waiting_ms(const struct kl_long_term *l)
 {
-    const uint64_t now_ms = kl_clock_wall_ms(&kl_real_clock);
+    const uint64_t time_ms = l->waits_since_ms;
 
-    if (kl_long_term_report(l, false)) {
-        if (now_ms >= l->limits_until_ms || take_allowance(l, principal, n)) {
-            l->fails = !append_copy(l, line, n, original);
-            if (!l->fails) {
-                return;
-            }
-        } else if (l->lost == 0) {
-            l->report_ms = kl_clock_mono_us(&kl_real_clock) / 1000 + REPORT_EVERY_MS;
+    return time_ms > KL_AUDIT_DISORDER_MS ? time_ms - KL_AUDIT_DISORDER_MS : 0;
+}
+
+static void write_posted(struct kl_long_term *l)
+{
+    struct kl_buf lines = kl_writer_take_posted(&l->writer);
+    kl_audit_line line;
+
+    for (size_t at = 0, n; at < lines.len; at += n) {
+        n = kl_line_first(kl_bytes_of(lines.ptr + at, lines.len - at), line);
+        if (n > 1 && !((!l->fails || recover(l)) && append(l, line, n))) {
+            l->fails = true;
+            kl_long_term_lose(l, oldest_waiting_ms(l));
         }
     }
-    kl_long_term_lose(l, now_ms - KL_AUDIT_DISORDER_MS);
+    kl_buf_wipe(&lines);
+    (void)recover(l);
+    kl_writer_finish_posted(&l->writer);
+    (void)recover(l); /* A hang may have ended only now. */
+}
+
+static void post(struct kl_long_term *l, const char *line, size_t n)
+{
+    if (!l->writer.hangs) {
+        l->waits_since_ms = kl_clock_wall_ms(&kl_real_clock);
+    }
+    if (kl_writer_post(&l->writer, line, n) == KL_OK) {
+        (void)sem_post(&l->wake);
+    } else {
+        kl_long_term_lose(l, oldest_waiting_ms(l));
+    }
+}
+
+void kl_long_term_post(struct kl_long_term *l, const char *principal, const char *line, size_t n,
+                       const struct kl_trail *original)
+{
+    const uint64_t now_ms = kl_clock_wall_ms(&kl_real_clock);
+    kl_audit_line copy;
+    size_t len = sizeof copy;
+
+    if (l == NULL) {
+        return;
+    }
+    if (now_ms < l->limits_until_ms && !take_allowance(l, principal, n)) {
+        if (l->lost == 0) {
+            l->report_ms = kl_clock_mono_us(&kl_real_clock) / 1000 + REPORT_EVERY_MS;
+        }
+        kl_long_term_lose(l, now_ms - KL_AUDIT_DISORDER_MS);
+        return;
+    }
+    if (original != NULL) {
+        len = (size_t)snprintf(copy, sizeof copy, "%.*s," KL_COPY_OF "%" PRIu64 "-%zu\"}\n",
+                               (int)(n - strlen("}\n")), line, kl_trail_first_ms(original),
+                               original->size);
+    }
+    post(l, len < sizeof copy ? copy : line, len < sizeof copy ? len : n);
+}
+
+void kl_long_term_await(struct kl_long_term *l)
+{
+    if (l != NULL && kl_writer_await_posted(&l->writer)) {
+        kl_log(KL_LOG_ERROR, "audit",
+               "the disk of the long-term audit log does not respond file=%s "
+               "then=\"records wait in memory\"",
+               l->file.trail.path);
+    }
+}
+
+void kl_long_term_report(struct kl_long_term *l)
+{
+    if (l != NULL) {
+        l->report_ms = 0;
+        post(l, "\n", 1); /* An empty line is not written, but can be awaited. */
+        kl_long_term_await(l);
+    }
 }
 
 bool kl_long_term_fails(const struct kl_long_term *l)
 {
-    return l != NULL && l->fails;
-}
-
-bool kl_long_term_should_retry(const struct kl_long_term *l)
-{
-    return kl_long_term_fails(l) && l->usable;
+    return l != NULL && (l->fails || l->writer.hangs);
 }
 
 /* ---- usage ---- */
@@ -393,23 +469,33 @@ static void measure(struct kl_long_term *l, const struct kl_trail_files *files)
     (void)pthread_mutex_unlock(&l->lock);
 }
 
-bool kl_long_term_needs_update(const struct kl_long_term *l)
-{
-    return l != NULL && (l->files_changed || l->coverage.unsaved);
-}
-
-void kl_long_term_update(struct kl_long_term *l)
+/* Saves the coverage and measures the usage, if necessary. */
+static void update(struct kl_long_term *l)
 {
     struct kl_trail_files files;
 
-    if (!kl_long_term_needs_update(l)) {
-        return;
+    if (l->files_changed || l->coverage.unsaved) {
+        (void)kl_coverage_update(&l->coverage, false, NULL);
     }
-    (void)kl_coverage_update(&l->coverage, false, NULL);
-    if (atomic_exchange(&l->files_changed, false) &&
-        kl_trail_list(&l->file.trail, &files) == KL_OK) {
+    if (l->files_changed && kl_trail_list(&l->file.trail, &files) == KL_OK) {
         measure(l, &files);
     }
+    l->files_changed = false;
+}
+
+static void *run(void *arg)
+{
+    struct kl_long_term *l = arg;
+
+    for (update(l); !l->stop; update(l)) {
+        const struct timespec until = kl_os_deadline(KL_AUDIT_AGAIN_MS * UINT64_C(1000));
+
+        (void)(l->fails && l->usable ? sem_clockwait(&l->wake, CLOCK_MONOTONIC, &until)
+                                     : sem_wait(&l->wake));
+        write_posted(l);
+    }
+    write_posted(l);
+    return NULL;
 }
 
 bool kl_long_term_fills(struct kl_long_term *l, struct kl_audit_usage *out)
@@ -456,6 +542,9 @@ enum kl_status kl_long_term_add_gaps(struct kl_long_term *l, bool check_files,
         st = check_files ? kl_coverage_update(&l->coverage, false, s) : st;
         if (l->lost != 0) {
             kl_audit_add_gap(s, KL_GAP_DROPPED, l->lost_since_ms, 0);
+        }
+        if (l->writer.hangs) {
+            kl_audit_add_gap(s, KL_GAP_DROPPED, oldest_waiting_ms(l), 0);
         }
     }
     s->gaps[KL_GAP_ROTATED].reason = (char *)(uintptr_t)reason;

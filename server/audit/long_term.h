@@ -8,6 +8,9 @@
  * of the first record in the file that has the original, and the offset of the original's end. A
  * search uses it to show each record once.
  *
+ * The folder may be on a disk of its own, so only a thread of the log writes to it. While that disk
+ * hangs, lines wait in memory (writer.h), and those that do not fit are reported as lost.
+ *
  * Only the size limit removes files, so a wrong clock cannot delete any history.
  *
  * A job that loops must not push out the records of others. While more than 5/8 of the size holds
@@ -21,7 +24,7 @@
 #include "server/audit/audit.h"
 #include "server/audit/trail.h"
 
-/* Every function accepts NULL for a node without this log. */
+/* Any thread may call these functions, which accept NULL for a node without this log. */
 struct kl_long_term;
 
 /* Opens the log. The names are relative to the data directory; without the second, the coverage is
@@ -31,25 +34,19 @@ KL_MUST_USE enum kl_status kl_long_term_open(const struct kl_audit_options *o, c
                                              const char *coverage_name, struct kl_long_term **out);
 void kl_long_term_free(struct kl_long_term *l);
 
-/* Appends a copy of the line that was just written to `original`, which is NULL if that failed.
- * Only the audit log's writer may call this function and the next. */
-void kl_long_term_write(struct kl_long_term *l, const char *principal, const char *line, size_t n,
-                        const struct kl_trail *original);
-/* Writes the report of earlier losses if it is due, or `now`. Returns false if the log is failing. */
-bool kl_long_term_report(struct kl_long_term *l, bool now);
-/* Saves the coverage and measures the usage, if necessary. Only the audit thread may call it. */
-void kl_long_term_update(struct kl_long_term *l);
-
-/* Any thread may call the remaining functions. */
-
-bool kl_long_term_needs_update(const struct kl_long_term *l);
+/* Hands the log's thread a copy of the line that the caller has just written to `original`, which is
+ * NULL if there is none. It does not touch the log's disk. */
+void kl_long_term_post(struct kl_long_term *l, const char *principal, const char *line, size_t n,
+                       const struct kl_trail *original);
+/* Waits until the posted lines are written or counted as lost, like kl_writer_await_posted(). */
+void kl_long_term_await(struct kl_long_term *l);
+/* Has the losses reported now, and waits in the same way. */
+void kl_long_term_report(struct kl_long_term *l);
 /* Counts a lost record, which is not older than since_ms. That is 0 if the time is unknown. */
 void kl_long_term_lose(struct kl_long_term *l, uint64_t since_ms);
-/* Returns true if no line reports some lost records yet. */
+/* Returns true if no line reports some lost records yet, or if a crash would lose some. */
 bool kl_long_term_has_loss(const struct kl_long_term *l);
 bool kl_long_term_fails(const struct kl_long_term *l);
-/* Returns true if kl_long_term_report() may end the failure. */
-bool kl_long_term_should_retry(const struct kl_long_term *l);
 bool kl_long_term_fills(struct kl_long_term *l, struct kl_audit_usage *out);
 struct kl_trail *kl_long_term_trail(struct kl_long_term *l);
 /* Returns when the log began, if it receives every record that the query can match; otherwise 0. */

@@ -77,8 +77,37 @@ struct kl_buf kl_writer_take_posted(struct kl_writer *w)
     (void)pthread_mutex_lock(&w->lock);
     lines = w->posted;
     w->posted = KL_BUF(WAITING_BYTES_MAX);
+    w->taken++;
     (void)pthread_mutex_unlock(&w->lock);
     return lines;
+}
+
+bool kl_writer_await_posted(struct kl_writer *w)
+{
+    const struct timespec until = kl_os_deadline(KL_AUDIT_WAIT_MS * UINT64_C(1000));
+    bool late = false;
+    uint64_t round;
+
+    (void)pthread_mutex_lock(&w->lock);
+    round = w->taken + (w->posted.len != 0);
+    for (int rc = 0; w->finished < round && !w->hangs;) {
+        if (rc != 0) {
+            w->hangs = late = true;
+        } else {
+            rc = pthread_cond_clockwait(&w->free, &w->lock, CLOCK_MONOTONIC, &until);
+        }
+    }
+    (void)pthread_mutex_unlock(&w->lock);
+    return late;
+}
+
+void kl_writer_finish_posted(struct kl_writer *w)
+{
+    (void)pthread_mutex_lock(&w->lock);
+    w->finished++;
+    w->hangs = w->hangs && w->posted.len != 0;
+    (void)pthread_cond_broadcast(&w->free);
+    (void)pthread_mutex_unlock(&w->lock);
 }
 
 enum kl_status kl_writer_keep(struct kl_writer *w, const char *lines, size_t n, size_t records)

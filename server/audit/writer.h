@@ -14,8 +14,9 @@ struct kl_writer {
     pthread_cond_t free;  /* Signalled when the writer finishes. It uses CLOCK_MONOTONIC. */
     bool writing;
     size_t waiting;
-    struct kl_buf posted; /* The lines of background work. */
-    struct kl_buf kept;   /* Lines that no sink has accepted, and that must not be lost. */
+    uint64_t taken, finished; /* The calls of kl_writer_take_posted() and _finish_posted(). */
+    struct kl_buf posted;     /* The lines of background work. */
+    struct kl_buf kept;       /* Lines that no sink has accepted, and that must not be lost. */
 };
 
 void kl_writer_init(struct kl_writer *w);
@@ -32,6 +33,13 @@ KL_MUST_USE enum kl_status kl_writer_post(struct kl_writer *w, const char *line,
 KL_MUST_USE enum kl_status kl_writer_keep(struct kl_writer *w, const char *lines, size_t n,
                                           size_t records);
 struct kl_buf kl_writer_take_posted(struct kl_writer *w);
+
+/* A log whose own thread does all its writing uses these two instead of kl_writer_enter() and
+ * _leave(). The first waits until that thread has finished the lines that were posted so far. After
+ * KL_AUDIT_WAIT_MS it sets `hangs`, and no call waits until the thread has caught up. It returns
+ * true in the one call that sets the flag. */
+bool kl_writer_await_posted(struct kl_writer *w);
+void kl_writer_finish_posted(struct kl_writer *w);
 
 /* These copy the first kept line and return its length, and remove it. Only the writer may call
  * them. */

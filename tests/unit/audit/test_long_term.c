@@ -447,6 +447,32 @@ TEST(space, the_reserve_returns_after_a_truncation)
     kl_audit_free(l.audit);
 }
 
+/* ---- copies ---- */
+
+TEST(copies, a_failure_is_reported_and_retried)
+{
+    char path[PATH_LEN];
+    struct trail_files files;
+    struct log l;
+
+    prepare(&l, KL_AUDIT_KLUIS);
+    restart(&l);
+    (void)snprintf(path, sizeof path, "%s/" KL_AUDIT_LONG_TERM_DIR "/copies.log", l.data_dir);
+    CHECK(unlink(path) == 0 && mkdir(path, 0700) == 0);
+    trail_keep_copy(l.audit, "team/lost", 1);
+    CHECK(kl_audit_long_term_fails(l.audit));
+    CHECK_EQ(rmdir(path), 0);
+    for (unsigned i = 0; kl_audit_long_term_fails(l.audit); i++) {
+        CHECK(i < 30000);
+        (void)usleep(1000);
+    }
+    kl_audit_free(l.audit);
+    trail_read(path, &files);
+    CHECK(strstr(files.list[0].text, "\"lost\":1") != NULL ||
+          strstr(files.list[0].text, "team/lost") != NULL);
+    trail_free(&files);
+}
+
 /* ---- summaries and crashes ---- */
 
 static void use_up_allowance(struct log *l)

@@ -25,11 +25,13 @@ enum disk { GOES, HANGS, FULL };
 static _Atomic enum disk disk;
 static atomic_uint hanging;
 
+static _Atomic ino_t only_file; /* If not 0, the faults spare all other files. */
+
 static bool is_disk(int fd)
 {
     struct stat s;
 
-    return fstat(fd, &s) == 0 && S_ISREG(s.st_mode);
+    return fstat(fd, &s) == 0 && S_ISREG(s.st_mode) && (only_file == 0 || only_file == s.st_ino);
 }
 
 ssize_t write(int fd, const void *p, size_t n)
@@ -121,6 +123,56 @@ TEST(sinks, disk_that_hangs)
     CHECK_EQ(trail_verify(path, said, sizeof said), 0);
     /* The log has three records and the line that reports the lost ones. */
     CHECK(strstr(said, "whole\t1\t4\t") != NULL);
+}
+
+/* Neither a Raft group nor a call waits long for the long-term log's disk, and the audit file keeps
+ * working. The lines wait in memory, and those beyond its limit are reported as lost. */
+TEST(sinks, long_term_disk_that_hangs)
+{
+    enum { LINES = 30000 };
+
+    for (unsigned copies = 0; copies < 2; copies++) {
+        char path[TRAIL_PATH_LEN], data_dir[TRAIL_PATH_LEN], hung[2 * TRAIL_PATH_LEN];
+        const struct kl_audit_record record = trail_deletion("team/db", 1767323045678);
+        struct kl_audit_options o;
+        struct kl_audit *audit;
+        struct trail_files files;
+        struct stat s;
+
+        trail_path(path);
+        trail_path(data_dir);
+        CHECK_EQ(mkdir(data_dir, 0700), 0);
+        o = trail_options(path);
+        o.format = KL_AUDIT_KLUIS;
+        o.file_max = 64 << 20;
+        o.long_term_bytes = 512 << 20;
+        o.data_dir = data_dir;
+        o.refuse_values = true;
+        audit = trail_open(&o);
+        (void)snprintf(hung, sizeof hung, "%s/" KL_AUDIT_LONG_TERM_DIR "/%s.log", data_dir,
+                       copies ? "copies" : "records");
+        CHECK_EQ(stat(hung, &s), 0);
+        only_file = s.st_ino;
+        disk = HANGS;
+        for (unsigned i = 0; i < LINES; i++) {
+            if (copies) {
+                trail_keep_copy(audit, record.subject, record.time_ms);
+            } else {
+                kl_audit_write(audit, &record);
+            }
+        }
+        CHECK(kl_audit_long_term_fails(audit) && kl_audit_takes_values(audit));
+        disk = GOES;
+        only_file = 0;
+        while (kl_audit_long_term_fails(audit)) {
+            (void)sched_yield();
+        }
+        CHECK_EQ(kl_audit_lost(audit), 0);
+        kl_audit_free(audit);
+        trail_read(hung, &files);
+        CHECK(files.list[0].n > 3 << 20 && strstr(files.list[0].text, "\"lost\":") != NULL);
+        trail_free(&files);
+    }
 }
 
 /* With the `refuse` option, calls are refused while the disk is full, and are accepted again

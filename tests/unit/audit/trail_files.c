@@ -65,6 +65,30 @@ void trail_run(const struct kl_audit_options *options, unsigned n)
     kl_audit_free(audit);
 }
 
+struct kl_audit_record trail_deletion(const char *subject, uint64_t time_ms)
+{
+    static const struct kl_audit_details none;
+
+    return (struct kl_audit_record){.time_ms = time_ms,
+                                    .principal = "ops",
+                                    .method = "/kluis.v1.Secrets/Delete",
+                                    .subject = subject,
+                                    .status = "OK",
+                                    .request_id = "00112233445566778899aabbccddeeff",
+                                    .long_term = true,
+                                    .details = &none};
+}
+
+void trail_keep_copy(struct kl_audit *audit, const char *subject, uint64_t time_ms)
+{
+    const struct kl_audit_record record = trail_deletion(subject, time_ms);
+    struct kl_buf line = KL_BUF(KL_AUDIT_LINE_MAX);
+
+    CHECK_OK(kl_audit_format_copy(&record, 1, &line));
+    kl_audit_keep_copies(audit, record.principal, kl_buf_bytes(&line));
+    kl_buf_wipe(&line);
+}
+
 static bool read_file(struct trail_file *file)
 {
     FILE *f = fopen(file->path, "re");

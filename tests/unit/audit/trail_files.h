@@ -19,6 +19,10 @@ struct kl_audit *trail_open(const struct kl_audit_options *options);
 void trail_write(struct kl_audit *audit, unsigned n);
 /* Simulates one run of a node: opens the log, writes n records and closes it. */
 void trail_run(const struct kl_audit_options *options, unsigned n);
+/* Returns the record of a secret's deletion, always with the same request id. */
+struct kl_audit_record trail_deletion(const char *subject, uint64_t time_ms);
+/* Keeps a copy of that record, as a replica does. */
+void trail_keep_copy(struct kl_audit *audit, const char *subject, uint64_t time_ms);
 
 struct trail_file {
     char path[TRAIL_PATH_LEN + 8];
