@@ -268,26 +268,47 @@ size_t kl_audit_newest(const struct kl_audit_query *q, struct kl_audit_cursor *c
     return best != n && is_at_copy(&cursors[best]) ? prefer_original(cursors, n, best) : best;
 }
 
+/* Combines a change with the period that has the record's time, or with an adjacent one, because a
+ * request id can be used again once it has expired. A period is longer than the time between a
+ * copy and its original. */
+static uint64_t number_of(const Kluis__V1__AuditRecord *r, int periods_later)
+{
+    enum { PERIOD_MS = KL_DEADLINE_MAX_MS + KL_AUDIT_DISORDER_MS };
+    const uint64_t period = kl_audit_time_ms(r->time) / PERIOD_MS + (uint64_t)periods_later;
+
+    return r->change + period * UINT64_C(0x9e3779b97f4a7c15);
+}
+
+uint64_t kl_audit_number_of_original(const Kluis__V1__AuditRecord *copy, bool next)
+{
+    return number_of(copy, next);
+}
+
 bool kl_audit_is_new(const struct kl_audit_shown *shown, const Kluis__V1__AuditRecord *r)
 {
-    /* A change can have several lines, so these three numbers differ. */
-    const uint64_t as_record = r->change, as_copy = r->change + (UINT64_C(1) << 47);
-    const uint64_t as_line = as_copy + kl_hash(KL_HASH_START, r->details, strlen(r->details));
+    /* A change can have several lines, so its record, its copy and each line of that differ. */
+    const uint64_t copied = UINT64_C(1) << 47;
+    uint64_t as_line;
 
     if (r->change == 0) {
         return true;
     }
     if (r->copied_from == 0) {
-        if (shown->has(shown->set, as_copy)) {
+        if (shown->has(shown->set, number_of(r, 0) + copied) ||
+            shown->has(shown->set, number_of(r, -1) + copied)) {
             return false;
         }
-        shown->add(shown->set, as_record);
+        shown->add(shown->set, number_of(r, 0));
         return true;
     }
-    if (shown->has(shown->set, as_record) || shown->has(shown->set, as_line)) {
+    as_line =
+        r->change + copied +
+        kl_hash(kl_hash(KL_HASH_START, r->time, strlen(r->time)), r->details, strlen(r->details));
+    if (shown->has(shown->set, number_of(r, 0)) || shown->has(shown->set, number_of(r, 1)) ||
+        shown->has(shown->set, as_line)) {
         return false;
     }
-    shown->add(shown->set, as_copy);
+    shown->add(shown->set, number_of(r, 0) + copied);
     shown->add(shown->set, as_line);
     return true;
 }

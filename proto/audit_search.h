@@ -122,6 +122,9 @@ struct kl_audit_shown {
     void (*add)(void *set, uint64_t number);
     void *set;
 };
+/* Returns the number under which the memory has the original of a copy. That is in the copy's
+ * period of time, or in the `next`. */
+uint64_t kl_audit_number_of_original(const Kluis__V1__AuditRecord *copy, bool next);
 /* Returns false if the merge has already shown this record's change from another source. The node
  * that served a change has its record, unless it died too early, and each replica has a copy. */
 bool kl_audit_is_new(const struct kl_audit_shown *shown, const Kluis__V1__AuditRecord *r);

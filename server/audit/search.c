@@ -296,23 +296,35 @@ static void write_details(const json_t *object, const char *time, kl_audit_line 
     json_decref(details);
 }
 
+static uint32_t hash_text(uint32_t hash, const char *text)
+{
+    return kl_hash(hash, text, strlen(text) + 1);
+}
+
 /* Returns the value of AuditRecord.change. A call whose outcome is unknown counts as successful. */
-static uint64_t change_of(const struct kl_audit_found *found, const char *request_id)
+static uint64_t change_of(const struct kl_audit_found *found, const json_t *json)
 {
     const struct kl_method *method = kl_method_find(found->method);
-    const char *status = strstr(found->record.details, KL_AUDIT_UNKNOWN_OUTCOME) != NULL
-                             ? "OK"
-                             : found->record.status;
+    const json_t *azure = json_object_get(json, "properties");
+    const char *request_id =
+        azure == NULL ? text_of(json, "request_id") : text_of(azure, "requestId");
+    const Kluis__V1__AuditRecord *r = &found->record;
+    const char *status = strstr(r->details, KL_AUDIT_UNKNOWN_OUTCOME) != NULL ? "OK" : r->status;
     uint8_t id[KL_ID_LEN];
+    uint32_t hash;
 
     if (method == NULL ||
         (!kl_method_has(method, KL_METHOD_LONG_TERM) && method != KL_RPC(Identity, SignOnEnd)) ||
         kl_hex_decode(request_id, id, sizeof id) != KL_OK) {
         return 0;
     }
-    return kl_get_be64(id) ^ kl_get_be64(id + 8) ^
-           kl_hash(kl_hash(KL_HASH_START, status, strlen(status)), method->path,
-                   strlen(method->path));
+    hash = hash_text(hash_text(hash_text(KL_HASH_START, status), method->path), r->principal);
+    /* A client may give several writes one id. The subject of another call can name its outcome,
+     * which the copy lacks. */
+    if (kl_method_writes(method)) {
+        hash = hash_text(hash_text(hash, r->vault), r->object);
+    }
+    return kl_get_be64(id) ^ kl_get_be64(id + 8) ^ hash;
 }
 
 static void read_members(const json_t *json, struct kl_audit_found *found)
@@ -342,8 +354,6 @@ static void read_members(const json_t *json, struct kl_audit_found *found)
         found->subject = text_of(azure, "id");
     }
     write_details(azure == NULL ? json : azure, r->time, r->details);
-    r->change =
-        change_of(found, azure == NULL ? text_of(json, "request_id") : text_of(azure, "requestId"));
 }
 
 /* Finds the record's vault in a role's scope, in the detail that a checked backup has, or else at
@@ -390,6 +400,7 @@ static bool show(struct kl_audit_search *s, const char *line, bool summary)
     found.record.object = (char *)(uintptr_t)name;
     found.subject = behind(found.subject, scheme);
     read_vault(&found);
+    found.record.change = change_of(&found, json);
     found.match = summary || is_in_vault(vault, s->query->vault)
                       ? kl_audit_match(s->query, &found.record)
                       : KL_AUDIT_NO_MATCH;

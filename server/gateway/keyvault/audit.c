@@ -263,8 +263,9 @@ static bool was_shown(void *memory, uint64_t number)
 /* Makes room for records that are far from their copies, such as that of a retry. */
 static void forget_record(struct memory *m, const Kluis__V1__AuditRecord *copy)
 {
-    const size_t i = find_shown(m, copy->change);
+    size_t i = find_shown(m, kl_audit_number_of_original(copy, false));
 
+    i = i == SHOWN_MAX ? find_shown(m, kl_audit_number_of_original(copy, true)) : i;
     if (i != SHOWN_MAX) {
         memmove(m->shown + i, m->shown + i + 1, (SHOWN_MAX - 1 - i) * SHOWN_LEN);
         memset(m->shown[SHOWN_MAX - 1], 0, SHOWN_LEN);

@@ -473,6 +473,80 @@ TEST(copies, a_failure_is_reported_and_retried)
     trail_free(&files);
 }
 
+struct reader {
+    uint64_t numbers[16];
+    unsigned n, shown;
+};
+
+static bool has_number(void *set, uint64_t number)
+{
+    const struct reader *r = set;
+
+    return memmem(r->numbers, r->n * sizeof number, &number, sizeof number) != NULL;
+}
+
+static void add_number(void *set, uint64_t number)
+{
+    struct reader *r = set;
+
+    r->numbers[r->n++] = number;
+}
+
+static bool show_if_new(void *arg, const struct kl_audit_found *found)
+{
+    struct reader *r = arg;
+
+    r->shown +=
+        kl_audit_is_new(&(struct kl_audit_shown){has_number, add_number, r}, &found->record);
+    return true;
+}
+
+/* Counts the changes that a reader shows of a node's records and copies. */
+static unsigned count_changes(struct log *l, bool copies_first)
+{
+    struct reader r = {.n = 0};
+    struct kl_audit_query all;
+
+    CHECK(kl_audit_query_read("", NULL, &all));
+    for (unsigned i = 0; i < 2; i++) {
+        struct kl_audit_search s = {.query = &all,
+                                    .in_copies = copies_first == (i == 0),
+                                    .bytes_max = 1 << 20,
+                                    .see = show_if_new,
+                                    .arg = &r};
+
+        do {
+            CHECK_OK(kl_audit_search(l->audit, &s));
+        } while (s.more);
+    }
+    return r.shown;
+}
+
+/* A client chooses its request ids, and may use one again in another vault, or after it expired. */
+TEST(copies, changes_with_one_request_id_are_all_shown)
+{
+    const uint64_t start_ms = UINT64_C(1767323045678);
+
+    /* The times cover every position of a change in the reader's periods. */
+    for (uint64_t ms = start_ms; ms < start_ms + 200000; ms += 40000) {
+        struct kl_audit_record record = trail_deletion("team/db", ms + KL_DEADLINE_MAX_MS);
+        struct log l;
+
+        prepare(&l, ms == start_ms ? KL_AUDIT_KLUIS : KL_AUDIT_AZURE);
+        restart(&l);
+        kl_audit_write(l.audit, &record);
+        trail_keep_copy(l.audit, "team/db", ms);
+        trail_keep_copy(l.audit, "other/db", ms);
+        trail_keep_copy(l.audit, "team/db2", ms);
+        trail_keep_copy(l.audit, "team/db2", ms + 1);
+        trail_keep_copy(l.audit, "team/db", ms + 600000);
+        restart(&l);
+        CHECK_EQ(count_changes(&l, false), 5);
+        CHECK_EQ(count_changes(&l, true), 5);
+        kl_audit_free(l.audit);
+    }
+}
+
 /* ---- summaries and crashes ---- */
 
 static void use_up_allowance(struct log *l)
