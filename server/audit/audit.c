@@ -42,7 +42,7 @@ struct kl_audit {
     enum kl_audit_format format;
     bool refuse, refuse_values;
     bool to[SINKS]; /* The enabled sinks. With none, auditing is off and no thread runs. */
-    atomic_bool summarizes_reads;
+    atomic_bool summarizes_reads, uses_reserve;
     atomic_bool spent; /* The file is the only sink, and its reserve is spent. */
     struct kl_refusals refusals;
     struct kl_repeats repeats;
@@ -102,6 +102,7 @@ static void check_space(struct kl_audit *a, size_t n)
     bool summarizes;
 
     kl_audit_reserve_update(&a->reserve, &a->file.trail, n);
+    a->uses_reserve = a->reserve.in_use;
     summarizes = alone && !a->refuse && a->reserve.low;
     if (summarizes != a->summarizes_reads) {
         a->summarizes_reads = summarizes;
@@ -253,7 +254,10 @@ static bool write_kept(struct kl_audit *a)
         if (!taken && !a->stop) {
             return false;
         }
-        a->lost += !taken;
+        if (!taken) {
+            a->lost++;
+            kl_long_term_post(a->long_term, "", line, n, NULL);
+        }
         for (enum sink sink = TO_FILE; sink < SINKS; sink++) {
             a->unreported[sink] += missed[sink];
         }
@@ -747,6 +751,16 @@ bool kl_audit_long_term_fills(struct kl_audit *audit, struct kl_audit_usage *out
 bool kl_audit_long_term_fails(const struct kl_audit *audit)
 {
     return kl_long_term_fails(audit->long_term) || kl_long_term_fails(audit->copies);
+}
+
+bool kl_audit_admits(struct kl_audit *audit, const char *principal)
+{
+    return kl_long_term_admits(audit->long_term, principal);
+}
+
+bool kl_audit_uses_reserve(const struct kl_audit *audit)
+{
+    return audit->uses_reserve;
 }
 
 bool kl_audit_is_on(const struct kl_audit *audit)

@@ -10,7 +10,7 @@
  * (copies.h).
  * A call that discloses a value is refused while the log fails, or once its reserve of disk space
  * (space.h) is nearly spent. The records of those in progress when a failure begins wait in memory
- * until a sink accepts them.
+ * until a sink accepts them, or go to the long-term log when the log is closed.
  * With KL_AUDIT_AZURE the file is tamper-evident (common/formats/chain.h). Each line has a number
  * and a keyed hash, and `kluis audit verify` detects changed, removed, reordered and truncated
  * records. KL_AUDIT_KLUIS has no hashes: programs depend on the members of its lines and their
@@ -187,6 +187,8 @@ uint64_t kl_audit_lost(const struct kl_audit *audit);
 uint64_t kl_audit_records(const struct kl_audit *audit);
 /* Returns true while no sink accepts records, the writer is blocked, or first reads get no record. */
 bool kl_audit_fails(const struct kl_audit *audit);
+/* Returns true while the audit file's disk is so full that its reserve cannot be replenished. */
+bool kl_audit_uses_reserve(const struct kl_audit *audit);
 /* Writes pending summaries, syncs the file, stops the thread and frees the log. No write may be in
  * progress. NULL is allowed. */
 void kl_audit_free(struct kl_audit *audit);
@@ -209,11 +211,14 @@ struct kl_audit_usage {
     /* The principal with the most of those records, and an estimate of its share. */
     char principal[KL_OBJECT_NAME_MAX + 1];
     unsigned principal_percent;
-    bool limits_principals; /* The log leaves out records of busy principals (long_term.h). */
+    bool limits_principals; /* Each principal has an allowance (long_term.h). */
     bool has_dropped;       /* It has dropped records that are younger than long_term_ms. */
 };
 /* Returns true, and sets *out, if the usage has reached half of the limit. Does not block. */
 bool kl_audit_long_term_fills(struct kl_audit *audit, struct kl_audit_usage *out);
+/* Returns false if a call that needs a long-term record must be refused, because its principal has
+ * used up its allowance. Does not block. */
+bool kl_audit_admits(struct kl_audit *audit, const char *principal);
 /* Returns true while the long-term log or the copies cannot be written. */
 bool kl_audit_long_term_fails(const struct kl_audit *audit);
 

@@ -34,7 +34,8 @@ struct kl_long_term {
     enum kl_audit_format format;
     size_t bytes_max;
     uint64_t keep_ms;
-    bool usable; /* False if the hash chain could not be opened. */
+    bool leaves_out; /* Records beyond an allowance are lost, instead of their calls refused. */
+    bool usable;     /* False if the hash chain could not be opened. */
     struct kl_audit_file file;
     struct kl_audit_reserve reserve;
     struct kl_coverage coverage;
@@ -126,6 +127,7 @@ static void lower_limit(struct kl_long_term *l, size_t fit_bytes)
     }
 }
 
+/* Charges n bytes to a principal, or returns false if its allowance is used up. */
 static bool take_allowance(struct kl_long_term *l, const char *principal, size_t n)
 {
     uint64_t *refilled_ms =
@@ -134,6 +136,9 @@ static bool take_allowance(struct kl_long_term *l, const char *principal, size_t
     uint64_t debt_ms;
     bool allowed;
 
+    if (kl_clock_wall_ms(&kl_real_clock) >= l->limits_until_ms) {
+        return true;
+    }
     (void)pthread_mutex_lock(&l->lock);
     debt_ms = *refilled_ms > now_ms ? *refilled_ms - now_ms : 0;
     allowed = debt_ms <= l->keep_ms / 64;
@@ -142,6 +147,11 @@ static bool take_allowance(struct kl_long_term *l, const char *principal, size_t
     }
     (void)pthread_mutex_unlock(&l->lock);
     return allowed;
+}
+
+bool kl_long_term_admits(struct kl_long_term *l, const char *principal)
+{
+    return l == NULL || l->leaves_out || take_allowance(l, principal, 0);
 }
 
 /* ---- opening and closing ---- */
@@ -201,6 +211,7 @@ enum kl_status kl_long_term_open(const struct kl_audit_options *o, const char *n
     l->format = o->format;
     l->bytes_max = o->long_term_bytes;
     l->keep_ms = o->long_term_ms;
+    l->leaves_out = !o->refuse && !o->refuse_values;
     (void)pthread_mutex_init(&l->lock, NULL);
     (void)pthread_mutex_init(&l->coverage.lock, NULL);
     (void)sem_init(&l->wake, 0, 0);
@@ -358,7 +369,7 @@ void kl_long_term_post(struct kl_long_term *l, const char *principal, const char
     if (l == NULL) {
         return;
     }
-    if (now_ms < l->limits_until_ms && !take_allowance(l, principal, n)) {
+    if (!take_allowance(l, principal, n) && l->leaves_out) {
         if (l->lost == 0) {
             l->report_ms = kl_clock_mono_us(&kl_real_clock) / 1000 + REPORT_EVERY_MS;
         }

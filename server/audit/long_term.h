@@ -16,7 +16,8 @@
  * A job that loops must not push out the records of others. While more than 5/8 of the size holds
  * records of the last quarter of long_term_ms, each principal therefore has an allowance. It holds
  * 1/128 of the size, and refills at the rate that would fill half of the log in long_term_ms.
- * Records beyond it are left out, and are reported as lost once an hour.
+ * The dispatcher refuses calls beyond it, so the log keeps every record. Only a node that may lose
+ * records (without `refuse_values`) leaves them out instead, and reports them once an hour.
  */
 #ifndef KL_AUDIT_LONG_TERM_H
 #define KL_AUDIT_LONG_TERM_H
@@ -42,6 +43,8 @@ void kl_long_term_post(struct kl_long_term *l, const char *principal, const char
 void kl_long_term_await(struct kl_long_term *l);
 /* Has the losses reported now, and waits in the same way. */
 void kl_long_term_report(struct kl_long_term *l);
+/* Implements kl_audit_admits(). */
+bool kl_long_term_admits(struct kl_long_term *l, const char *principal);
 /* Counts a lost record, which is not older than since_ms. That is 0 if the time is unknown. */
 void kl_long_term_lose(struct kl_long_term *l, uint64_t since_ms);
 /* Returns true if no line reports some lost records yet, or if a crash would lose some. */

@@ -396,6 +396,33 @@ static enum kl_status ensure_request_id(struct kl_work *w)
     return st;
 }
 
+/* Refuses a call whose record would go to the long-term log, if its principal keeps filling that
+ * log. Operators and scheduled backups are exempt, and so are the purges that free a full disk. */
+static enum kl_status check_allowance(struct kl_work *w)
+{
+    struct kl_call *call = &w->call;
+    const char *name = call->who != NULL         ? call->who->name
+                       : call->principal != NULL ? call->principal->name
+                                                 : NULL;
+    struct kl_group_status group = {.no_space = false};
+
+    if (name == NULL || call->by_seal || call->by_schedule ||
+        kl_audit_admits(w->d->o.audit, name)) {
+        return KL_OK;
+    }
+    if (call->group != NULL && !w->stopped) {
+        kl_group_status(call->group, &group);
+    }
+    if (group.no_space) {
+        return KL_OK;
+    }
+    kl_dispatch_note_limited(w->d, &w->caller, KL_SHARED_AUDIT);
+    return kl_call_field(call, KL_EXHAUSTED, "audit",
+                         "this principal has used up its share of the long-term audit log, so "
+                         "nothing was done; use another principal, or ask an operator to enlarge "
+                         "that log");
+}
+
 enum kl_status kl_record_step(struct kl_work *w, struct kl_plan *plan)
 {
     const bool long_term = kl_method_has(w->call.route->method, KL_METHOD_LONG_TERM);
@@ -408,6 +435,10 @@ enum kl_status kl_record_step(struct kl_work *w, struct kl_plan *plan)
     }
     if (!w->resolved.changes &&
         (plan->step == KL_STEP_PROPOSE || w->call.route->method->effect != KL_EFFECT_READS)) {
+        st = long_term ? check_allowance(w) : KL_OK;
+        if (st != KL_OK) {
+            return st;
+        }
         w->resolved.changes = true;
         kl_audit_change_begin(w->d->o.audit, long_term);
     }
@@ -497,6 +528,10 @@ enum kl_status kl_record_call(struct kl_call_runner *r, struct kl_work *w, enum 
      * permissions is followed by the restore itself. */
     if (!kl_forward_is_recorded_elsewhere(w, status) && !kl_emergency_was_offered(w, status) &&
         !(status == KL_PERMISSION_CHECK_PASSED && kl_is_permission_check(&w->call))) {
+        if (status == KL_OK && long_term && w->call.route->method->effect == KL_EFFECT_READS &&
+            !w->resolved.changes) {
+            status = check_allowance(w);
+        }
         status = withhold(w, status);
         write_record(r, w, status, wall_ms);
         /* A long-term record is written at once, and may have failed. */

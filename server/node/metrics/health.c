@@ -131,6 +131,12 @@ static bool audit_loses(struct check *c)
     return kl_audit_fails(c->node->audit) && kl_audit_takes_values(c->node->audit);
 }
 
+static bool audit_disk_is_full(struct check *c)
+{
+    return kl_audit_uses_reserve(c->node->audit) && !kl_audit_fails(c->node->audit) &&
+           !atomic_load(&c->node->disk_full);
+}
+
 static bool long_term_audit_fails(struct check *c)
 {
     return kl_audit_long_term_fails(c->node->audit);
@@ -145,9 +151,8 @@ static bool long_term_audit_fills(struct check *c)
     }
     if (usage.has_dropped || usage.limits_principals) {
         (void)snprintf(c->message, sizeof c->message, "the long-term audit log %s",
-                       usage.has_dropped
-                           ? "is full, and has dropped records too early"
-                           : "has filled quickly, so it leaves out records of busy principals");
+                       usage.has_dropped ? "is full, and has dropped records too early"
+                                         : "has filled quickly, so it limits busy principals");
     }
     (void)snprintf(c->detail, sizeof c->detail,
                    "records of the last %u days use %u%%, and about %u%% of them are from %s",
@@ -616,6 +621,9 @@ static const struct kind {
     {"audit_losing", KL_SEVERITY_WARNING, NODE, audit_loses,
      "the audit log cannot be written, so audit records are lost",
      "Free space for audit_file, or repair the other destinations in audit_to."},
+    {"audit_disk_full", KL_SEVERITY_WARNING, NODE, audit_disk_is_full,
+     "the disk of the audit log is full, so the log uses up its reserve",
+     "Free space in the file system of audit_file, or enlarge it."},
     {"task_stuck", KL_SEVERITY_WARNING, NODE, task_is_stuck, "a background task is stuck",
      "Check the storage of data_dir, seal_file and the log, and any HSM. If they work, save the "
      "node's log and restart the node."},

@@ -83,6 +83,7 @@ def reads_use_the_reserve(c):
     https.headers["Authorization"] = "Bearer " + until("a login", lambda: c.access_token(c.owner, 1))
     c.lead(1)
     fill(1)
+    until("the warning", lambda: c.problem("audit_disk_full"))
     for name in NAMES:
         https.ask("GET", f"/secrets/{name}")
     found = json.loads(c.try_search("--principal owner --operation SecretGet").stdout)
@@ -107,7 +108,7 @@ def purges_outlast_reads(c):
     for n in NODES:
         os.remove(f"audit-{n}/filler")
     c.kluis("secret show --vault-name team --name s5")
-    until("the problem to end", lambda: not c.problem("audit_withholding"))
+    until("the problem to end", lambda: not c.problem("audit_withholding") and not c.problem("audit_disk_full"))
     assert set(column(c.search("--operation SecretPurge --result OK"), "object")) == set(NAMES[:3])
 
 

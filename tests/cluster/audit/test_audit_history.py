@@ -121,9 +121,23 @@ def a_loop_is_named(c):
     https = c.vault("team", NODE)
     https.headers["Authorization"] = f"Bearer {c.access_token(c.owner, NODE)}"
     for _ in range(800):
-        https.ask("POST", "/secrets/busy/backup")
+        assert https.send("POST", "/secrets/busy/backup")[0] in (200, 429)
     until("the warning", lambda: "are from owner" in c.attempt("cluster status").stdout)
     assert "long-term-audit" in c.attempt("cluster remove-node --node-id 3 --no-wait").stderr
+
+
+def a_loop_hides_no_change(c):
+    """The log would otherwise have to leave out the principal's records, or to drop those of others."""
+    def is_refused():
+        https.headers["Authorization"] = f"Bearer {c.access_token(c.owner, NODE)}"
+        return any(https.send("POST", "/secrets/busy/backup")[0] == 429 for _ in range(500))
+
+    https = c.vault("team", NODE)
+    until("a refusal", is_refused)
+    status, answer = https.send("DELETE", "/secrets/busy")
+    assert status == 429 and "long-term audit log" in answer["error"]["message"], answer
+    c.kluis("secret delete --vault-name team --name busy")
+    assert c.search("--object secret/busy --operation SecretDelete --result OK", gaps=["n3 removed"])
 
 
 def main():
@@ -133,7 +147,7 @@ def main():
         cluster.prepare()
         cluster.lead(NODE)
         for step in (start_automatic_work, questions, removals, automatic_work,
-                     reads_and_refusals_displace_nothing, a_loop_is_named):
+                     reads_and_refusals_displace_nothing, a_loop_is_named, a_loop_hides_no_change):
             step(cluster)
 
 

@@ -273,6 +273,39 @@ TEST(sinks, no_value_loses_its_record)
     }
 }
 
+/* If the audit file still fails when the node stops, the long-term log gets such a record. */
+TEST(sinks, a_stop_loses_no_record_of_a_value)
+{
+    char path[TRAIL_PATH_LEN], data_dir[TRAIL_PATH_LEN], long_term[2 * TRAIL_PATH_LEN];
+    struct kl_audit_options o;
+    struct kl_audit *audit;
+    struct trail_files files;
+    struct stat s;
+
+    trail_path(path);
+    trail_path(data_dir);
+    CHECK_EQ(mkdir(data_dir, 0700), 0);
+    o = trail_options(path);
+    o.long_term_bytes = 1 << 20;
+    o.data_dir = data_dir;
+    o.refuse_values = true;
+    audit = trail_open(&o);
+    CHECK_EQ(stat(path, &s), 0);
+    only_file = s.st_ino;
+    disk = FULL;
+    kl_audit_write(audit, &(struct kl_audit_record){.method = "/kluis.v1.Secrets/Get",
+                                                    .subject = "vault/last",
+                                                    .status = "OK",
+                                                    .discloses = true});
+    kl_audit_free(audit);
+    disk = GOES;
+    only_file = 0;
+    (void)snprintf(long_term, sizeof long_term, "%s/" KL_AUDIT_LONG_TERM_FILE, data_dir);
+    trail_read(long_term, &files);
+    CHECK(strstr(files.list[0].text, "secrets/last") != NULL);
+    trail_free(&files);
+}
+
 /* ---- syslog ---- */
 
 static int listen_as_syslog(const char *path)
