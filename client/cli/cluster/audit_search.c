@@ -244,6 +244,7 @@ static enum kluis_status find_vault_nodes(struct search *s)
         return st != KLUIS_UNAUTHENTICATED && find_all_nodes(s) == KLUIS_OK ? KLUIS_OK : st;
     }
     s->request.vault_created_ms = r->vault_created_ms;
+    s->request.vault_id = kl_cli_pb(kl_cli_strdup(cli, r->vault_id));
     if (!r->filtered) {
         st = discover(s);
     } else if (r->may_search) {

@@ -207,6 +207,7 @@ static void ask_nodes(struct kl_exchange *x, const Kluis__V1__AuditListResponse 
     s->request.with_copies = kl_audit_may_have_copies(x->o->node);
     s->request.page_size = KL_PAGE_MAX;
     s->request.vault_created_ms = first->vault_created_ms;
+    s->request.vault_id = first->vault_id;
     for (size_t i = 0; i < first->n_nodes; i++) {
         const Kluis__V1__AuditNode *node = first->nodes[i];
         const char *token = token_of(x, skiptoken, node->node_id);

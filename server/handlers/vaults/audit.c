@@ -38,6 +38,8 @@ struct page {
     uint64_t created_ms;                    /* When the vault was created, by this node's clock. */
     bool time_lags; /* The cluster time is behind that clock, so created_ms may be too late. */
     bool with_copies;
+    const char *vault_id; /* From the request; may be empty. */
+    uint64_t since_ms;    /* The start of the period, which the search of the copies precedes. */
     struct kl_audit_place copies_place;
     bool undecided; /* A matching record was left out only because of such a created_ms. */
 };
@@ -185,6 +187,12 @@ static void hide_subjects(char *details)
     }
 }
 
+static bool is_copy_of_earlier_vault(const struct page *p, const Kluis__V1__AuditRecord *r)
+{
+    return p->search.in_copies && kl_audit_time_ms(r->time) < p->since_ms &&
+           (p->vault_id[0] == '\0' || strcmp(r->vault_id, p->vault_id) != 0);
+}
+
 static bool add_record(void *arg, const struct kl_audit_found *found)
 {
     const Kluis__V1__AuditRecord *from = &found->record;
@@ -194,7 +202,7 @@ static bool add_record(void *arg, const struct kl_audit_found *found)
     Kluis__V1__AuditRecord *to;
 
     if (relation < relation_needed(p) || only_lists_nodes(p, from) ||
-        (p->vault != NULL && !is_visible(p, found))) {
+        is_copy_of_earlier_vault(p, from) || (p->vault != NULL && !is_visible(p, found))) {
         return true;
     }
     if (p->r->n_records == p->max) {
@@ -516,6 +524,24 @@ static void merge_pages(struct page *p, struct kl_audit_cursor cursors[2])
     }
 }
 
+/* Reads a page of the copies. These have the time of the proposal, so that of a vault's creation
+ * is older than the vault. */
+static enum kl_status read_copies(struct kl_call *call, struct page *p)
+{
+    const Kluis__V1__AuditListRequest *req = (const void *)call->request;
+    const uint64_t asked_ms = req->filter == NULL ? 0 : req->filter->since_ms;
+    uint64_t *since_ms = &p->query.filter.since_ms;
+
+    p->vault_id = req->vault_id;
+    p->since_ms = *since_ms;
+    *since_ms =
+        *since_ms - asked_ms > KL_DEADLINE_MAX_MS ? *since_ms - KL_DEADLINE_MAX_MS : asked_ms;
+    p->search.in_copies = true;
+    p->search.copied_from_ms = 0;
+    p->search.place = p->copies_place;
+    return read_page(call, p);
+}
+
 static enum kl_status fill_page(struct kl_call *call, struct page *p)
 {
     Kluis__V1__AuditListResponse *r = p->r;
@@ -530,10 +556,7 @@ static enum kl_status fill_page(struct kl_call *call, struct page *p)
     /* A gap in the copies is none in the result, because they only repeat other records. */
     own = *r;
     p->r = &copies;
-    p->search.in_copies = true;
-    p->search.copied_from_ms = 0;
-    p->search.place = p->copies_place;
-    st = read_page(call, p);
+    st = read_copies(call, p);
     p->r = r;
     if (st != KL_OK) {
         return st;
@@ -627,7 +650,9 @@ enum kl_status kl_plan_audit_list(struct kl_call *call, struct kl_plan *plan)
     }
     page.r->vault_created_ms = vault->created_ms;
     page.r->may_search = may_search(call);
-    return kl_audit_list_nodes(call->node, call->arena, &page.query, moved_ms, page.r);
+    st = kl_id_text(call->arena, vault->vault_id, &page.r->vault_id);
+    return st == KL_OK ? kl_audit_list_nodes(call->node, call->arena, &page.query, moved_ms, page.r)
+                       : st;
 }
 
 enum kl_status kl_plan_audit_search(struct kl_call *call, struct kl_plan *plan)

@@ -46,7 +46,8 @@ def essence(records):
 
 
 def make_changes(c):
-    c.kluis("vault create --name brief --retention-days 7 --enable-rbac-authorization")
+    for command in "create", "delete", "purge", "create --retention-days 7 --enable-rbac-authorization":
+        c.kluis(f"vault {command} --name brief")
     c.kluis("secret set --vault-name brief --name old --value v")
     c.kluis("secret delete --vault-name brief --name old")
     https = c.as_owner("team", 1)
@@ -78,7 +79,7 @@ def records_outlive_their_node(c):
         assert unknown.send("GET", "/secrets/s1")[0] == 401
     c.kluis("vault update --name team --tags stage=later")
     before = changes()
-    assert set(column(before, "operation")) == set(CHANGES), set(column(before, "operation"))
+    assert set(column(before, "operation")) >= set(CHANGES), set(column(before, "operation"))
     assert not (copies := [r for r in before if "copied_from" in r["details"]]), copies
     assert len(listed) == BURST + 1
     c.kill(1)
@@ -86,7 +87,9 @@ def records_outlive_their_node(c):
     after = changes(["n1 unreachable"])
     assert essence(after) == essence(before), after
     assert essence(c.vault("team", 2).list(path)) == essence(listed)
-    assert c.search("--vault-name brief --operation VaultPut --result OK", c.owner, ["n1 unreachable"])
+    creation = "--vault-name brief --operation VaultPut --result OK"
+    assert all(len(c.search(creation, who, ["n1 unreachable"])) == 1 for who in (c.owner, None))
+    assert len(c.vault("brief", 2).list(path_of("operation eq 'VaultPut' and status eq 'OK'"))) == 1
     c.start(1)
     c.await_node(1)
     assert changes() == before
