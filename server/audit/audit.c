@@ -779,6 +779,11 @@ bool kl_audit_takes_values(const struct kl_audit *audit)
            !(audit->fails || audit->writer.hangs || audit->writer.keeps || audit->spent);
 }
 
+bool kl_audit_takes_purges(const struct kl_audit *audit)
+{
+    return kl_audit_takes_values(audit) || !kl_long_term_fails(audit->long_term);
+}
+
 bool kl_audit_fails(const struct kl_audit *audit)
 {
     return audit->fails || audit->writer.hangs || audit->writer.keeps ||

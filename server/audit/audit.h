@@ -175,6 +175,8 @@ bool kl_audit_is_on(const struct kl_audit *audit);
 bool kl_audit_takes(const struct kl_audit *audit);
 /* Does the same for calls that disclose a value. */
 bool kl_audit_takes_values(const struct kl_audit *audit);
+/* Does the same for purges, for which the long-term log is enough. */
+bool kl_audit_takes_purges(const struct kl_audit *audit);
 
 /* Asks the audit thread to reopen the file if it was renamed or removed. Every write checks this
  * too; the function is for closing a renamed file promptly. Any thread may call it; it does not

@@ -28,6 +28,7 @@ enum {
     ALLOWANCES = 4096, /* Principals whose names have the same hash share an allowance. */
     REPORT_EVERY_MS = 3600000,
     RESERVE_BYTES = 4 << 20,
+    KEPT_BYTES_MAX = 4 << 20,
 };
 
 struct kl_long_term {
@@ -40,11 +41,13 @@ struct kl_long_term {
     struct kl_audit_reserve reserve;
     struct kl_coverage coverage;
     struct kl_writer writer;
+    struct kl_buf kept; /* The lines that the thread could not write yet. */
+    atomic_bool keeps;
     pthread_t thread;
     sem_t wake;
     bool started;
     atomic_bool stop;
-    _Atomic uint64_t waits_since_ms;  /* When a line was last posted while the disk responded. */
+    _Atomic uint64_t waits_since_ms;  /* When a line was last posted while the log worked. */
     _Atomic uint64_t limits_until_ms; /* The allowances apply until this time. */
     _Atomic uint64_t report_ms; /* The monotonic time before which no further loss is reported. */
     atomic_bool fails;
@@ -216,6 +219,7 @@ enum kl_status kl_long_term_open(const struct kl_audit_options *o, const char *n
     (void)pthread_mutex_init(&l->coverage.lock, NULL);
     (void)sem_init(&l->wake, 0, 0);
     kl_writer_init(&l->writer);
+    l->kept = KL_BUF(KEPT_BYTES_MAX);
     st = open_files(l, &own);
     if (st == KL_OK) {
         lower_limit(l, o->long_term_fit_bytes);
@@ -244,6 +248,7 @@ void kl_long_term_free(struct kl_long_term *l)
     }
     kl_audit_file_close(&l->file);
     kl_writer_done(&l->writer);
+    kl_buf_wipe(&l->kept);
     (void)sem_destroy(&l->wake);
     (void)pthread_mutex_destroy(&l->coverage.lock);
     (void)pthread_mutex_destroy(&l->lock);
@@ -280,9 +285,14 @@ void kl_long_term_lose(struct kl_long_term *l, uint64_t since_ms)
     (void)sem_post(&l->wake);
 }
 
+static bool is_behind(const struct kl_long_term *l)
+{
+    return l->writer.hangs || l->keeps;
+}
+
 bool kl_long_term_has_loss(const struct kl_long_term *l)
 {
-    return l != NULL && (l->lost != 0 || l->writer.hangs);
+    return l != NULL && (l->lost != 0 || is_behind(l));
 }
 
 static bool append_report(struct kl_long_term *l)
@@ -307,26 +317,46 @@ static bool append_report(struct kl_long_term *l)
     return true;
 }
 
-/* Retries after a failure, and reports the losses if that is due. Returns false if the log fails. */
-static bool recover(struct kl_long_term *l)
-{
-    const bool due = l->stop || kl_clock_mono_us(&kl_real_clock) / 1000 >= l->report_ms;
-
-    /* A report follows the lines that have waited, because searches rely on the order of times. */
-    if (l->usable && (l->fails || (l->lost != 0 && due && !l->writer.hangs))) {
-        make_folder(l->file.trail.path);
-        l->fails = !kl_trail_has_room(&l->file.trail, 2 * KL_AUDIT_LINE_MAX) ||
-                   (l->lost != 0 && !append_report(l));
-    }
-    return !l->fails;
-}
-
 /* Returns a time that no call with an unwritten line precedes. */
 static uint64_t oldest_waiting_ms(const struct kl_long_term *l)
 {
     const uint64_t time_ms = l->waits_since_ms;
 
     return time_ms > KL_AUDIT_DISORDER_MS ? time_ms - KL_AUDIT_DISORDER_MS : 0;
+}
+
+/* Writes the kept lines as far as possible. Returns false if the log fails. */
+static bool write_kept(struct kl_long_term *l)
+{
+    bool works = l->usable;
+    kl_audit_line line;
+    size_t done = 0;
+
+    if (works && l->fails) {
+        make_folder(l->file.trail.path);
+        works = kl_trail_has_room(&l->file.trail, 2 * KL_AUDIT_LINE_MAX);
+    }
+    while (works && done < l->kept.len) {
+        const size_t n = kl_line_first(kl_bytes_of(l->kept.ptr + done, l->kept.len - done), line);
+
+        works = append(l, line, n);
+        done += works ? n : 0;
+    }
+    if (done != 0) {
+        l->kept.len -= done;
+        memmove(l->kept.ptr, l->kept.ptr + done, l->kept.len);
+    }
+    l->keeps = l->kept.len != 0;
+    return works;
+}
+
+/* Reports the losses if that is due, and returns false if it fails. A report follows the lines that
+ * have waited, because searches rely on the order of times. */
+static bool report(struct kl_long_term *l)
+{
+    const bool due = l->stop || kl_clock_mono_us(&kl_real_clock) / 1000 >= l->report_ms;
+
+    return l->lost == 0 || !due || l->writer.hangs || append_report(l);
 }
 
 static void write_posted(struct kl_long_term *l)
@@ -336,20 +366,19 @@ static void write_posted(struct kl_long_term *l)
 
     for (size_t at = 0, n; at < lines.len; at += n) {
         n = kl_line_first(kl_bytes_of(lines.ptr + at, lines.len - at), line);
-        if (n > 1 && !((!l->fails || recover(l)) && append(l, line, n))) {
-            l->fails = true;
+        if (n > 1 && kl_buf_put(&l->kept, line, n) != KL_OK) {
             kl_long_term_lose(l, oldest_waiting_ms(l));
         }
     }
     kl_buf_wipe(&lines);
-    (void)recover(l);
+    l->fails = !write_kept(l) || !report(l);
     kl_writer_finish_posted(&l->writer);
-    (void)recover(l); /* A hang may have ended only now. */
+    l->fails = l->fails || !report(l); /* A hang may have ended only now. */
 }
 
 static void post(struct kl_long_term *l, const char *line, size_t n)
 {
-    if (!l->writer.hangs) {
+    if (!is_behind(l)) {
         l->waits_since_ms = kl_clock_wall_ms(&kl_real_clock);
     }
     if (kl_writer_post(&l->writer, line, n) == KL_OK) {
@@ -506,6 +535,11 @@ static void *run(void *arg)
         write_posted(l);
     }
     write_posted(l);
+    if (l->keeps) {
+        kl_log(KL_LOG_ERROR, "audit",
+               "the records that waited for the long-term audit log are lost file=%s",
+               l->file.trail.path);
+    }
     return NULL;
 }
 
@@ -554,7 +588,7 @@ enum kl_status kl_long_term_add_gaps(struct kl_long_term *l, bool check_files,
         if (l->lost != 0) {
             kl_audit_add_gap(s, KL_GAP_DROPPED, l->lost_since_ms, 0);
         }
-        if (l->writer.hangs) {
+        if (is_behind(l)) {
             kl_audit_add_gap(s, KL_GAP_DROPPED, oldest_waiting_ms(l), 0);
         }
     }

@@ -9,7 +9,7 @@
  * search uses it to show each record once.
  *
  * The folder may be on a disk of its own, so only a thread of the log writes to it. While that disk
- * hangs, lines wait in memory (writer.h), and those that do not fit are reported as lost.
+ * hangs or fails, lines wait in memory, and those that do not fit are reported as lost.
  *
  * Only the size limit removes files, so a wrong clock cannot delete any history.
  *

@@ -396,24 +396,40 @@ static enum kl_status ensure_request_id(struct kl_work *w)
     return st;
 }
 
-/* Refuses a call whose record would go to the long-term log, if its principal keeps filling that
- * log. Operators and scheduled backups are exempt, and so are the purges that free a full disk. */
-static enum kl_status check_allowance(struct kl_work *w)
+static bool is_purge(const struct kl_route *route)
+{
+    return route->permission == KL_PERMISSION_VAULT_PURGE ||
+           route->permission == KL_PERMISSION_SECRET_PURGE ||
+           route->permission == KL_PERMISSION_KEY_PURGE ||
+           route->permission == KL_PERMISSION_CERTIFICATE_PURGE;
+}
+
+static bool lacks_space(const struct kl_work *w)
+{
+    struct kl_group_status group = {.no_space = false};
+
+    if (w->call.group != NULL && !w->stopped) {
+        kl_group_status(w->call.group, &group);
+    }
+    return group.no_space;
+}
+
+/* Refuses a purge that could get no record, and a call for the long-term log whose principal keeps
+ * filling that log. A full disk is an exception, because only such calls can free it. */
+static enum kl_status check_long_term(struct kl_work *w)
 {
     struct kl_call *call = &w->call;
     const char *name = call->who != NULL         ? call->who->name
                        : call->principal != NULL ? call->principal->name
                                                  : NULL;
-    struct kl_group_status group = {.no_space = false};
 
+    if (is_purge(call->route) && !kl_audit_takes_purges(w->d->o.audit) && !lacks_space(w)) {
+        return kl_call_field(call, KL_EXHAUSTED, "audit",
+                             "this node cannot write audit records, so nothing was purged; ask an "
+                             "operator to free space for the audit logs");
+    }
     if (name == NULL || call->by_seal || call->by_schedule ||
-        kl_audit_admits(w->d->o.audit, name)) {
-        return KL_OK;
-    }
-    if (call->group != NULL && !w->stopped) {
-        kl_group_status(call->group, &group);
-    }
-    if (group.no_space) {
+        kl_audit_admits(w->d->o.audit, name) || lacks_space(w)) {
         return KL_OK;
     }
     kl_dispatch_note_limited(w->d, &w->caller, KL_SHARED_AUDIT);
@@ -435,7 +451,7 @@ enum kl_status kl_record_step(struct kl_work *w, struct kl_plan *plan)
     }
     if (!w->resolved.changes &&
         (plan->step == KL_STEP_PROPOSE || w->call.route->method->effect != KL_EFFECT_READS)) {
-        st = long_term ? check_allowance(w) : KL_OK;
+        st = long_term ? check_long_term(w) : KL_OK;
         if (st != KL_OK) {
             return st;
         }
@@ -530,7 +546,7 @@ enum kl_status kl_record_call(struct kl_call_runner *r, struct kl_work *w, enum 
         !(status == KL_PERMISSION_CHECK_PASSED && kl_is_permission_check(&w->call))) {
         if (status == KL_OK && long_term && w->call.route->method->effect == KL_EFFECT_READS &&
             !w->resolved.changes) {
-            status = check_allowance(w);
+            status = check_long_term(w);
         }
         status = withhold(w, status);
         write_record(r, w, status, wall_ms);

@@ -355,7 +355,7 @@ TEST(long_term, unusable_files_stop_no_call)
     CHECK(!kl_audit_long_term_fails(l.audit));
     restart(&l);
     put_reads(&l, 500);
-    check_purges(&l, 1, DROPPED, 0);
+    check_purges(&l, 2, 0, 0);
     kl_audit_free(l.audit);
 }
 
@@ -459,7 +459,7 @@ TEST(copies, a_failure_is_reported_and_retried)
     restart(&l);
     (void)snprintf(path, sizeof path, "%s/" KL_AUDIT_LONG_TERM_DIR "/copies.log", l.data_dir);
     CHECK(unlink(path) == 0 && mkdir(path, 0700) == 0);
-    trail_keep_copy(l.audit, "team/lost", 1);
+    trail_keep_copy(l.audit, "team/db", 1);
     CHECK(kl_audit_long_term_fails(l.audit));
     CHECK_EQ(rmdir(path), 0);
     for (unsigned i = 0; kl_audit_long_term_fails(l.audit); i++) {
@@ -468,8 +468,7 @@ TEST(copies, a_failure_is_reported_and_retried)
     }
     kl_audit_free(l.audit);
     trail_read(path, &files);
-    CHECK(strstr(files.list[0].text, "\"lost\":1") != NULL ||
-          strstr(files.list[0].text, "team/lost") != NULL);
+    CHECK(strstr(files.list[0].text, "team/db") != NULL);
     trail_free(&files);
 }
 
