@@ -16,6 +16,8 @@
 #include <time.h>
 
 enum { PAUSE_MIN_MS = 20, PAUSE_MAX_MS = 500, SCAN_MS = 10, ONE_NODE_MS = 5000 };
+/* These retries take about five seconds, in which a node without an audit log hands over. */
+enum { WITHHELD_MAX = 14 };
 
 /* ---- shortcuts to the leader ---- */
 
@@ -334,7 +336,9 @@ static void handle_reply(struct kl_exchange *x, struct kl_bytes packed)
     const uint64_t leader =
         decoded != NULL && decoded->reply->leader != NULL ? decoded->reply->leader->node_id : 0;
 
-    if (rpc->only != 0) {
+    if (rpc->only != 0 ||
+        (status == KL_UNAVAILABLE && decoded != NULL &&
+         strcmp(kl_gate_field(decoded->reply), "audit") == 0 && ++rpc->withheld > WITHHELD_MAX)) {
         finish(x, status, decoded);
         return;
     }

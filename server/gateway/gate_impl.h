@@ -37,8 +37,9 @@ struct kl_gate_rpc {
     uint64_t to;         /* The node to call next, or 0 for this node. */
     uint64_t only;       /* If not 0, the call goes only to this node and is not retried. */
     unsigned pause_ms;
-    bool redirected; /* This node's dispatcher has named another node as the leader. */
-    bool unknown;    /* An earlier attempt of this write may have been committed. */
+    unsigned withheld; /* How often a node without an audit log has refused to return a value. */
+    bool redirected;   /* This node's dispatcher has named another node as the leader. */
+    bool unknown;      /* An earlier attempt of this write may have been committed. */
     /* The latest reply that made the call wait for another attempt, or NULL. */
     struct kl_decoded_reply *refusal;
     /* The node that has offered an emergency read for this call, or 0. */

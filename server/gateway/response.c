@@ -354,6 +354,10 @@ void kl_gate_failed(struct kl_exchange *x, enum kl_status status, const Kluis__V
     const char *explanation = kl_gate_explanation(reply);
     const char *field = kl_gate_field(reply);
 
+    if (status == KL_UNAVAILABLE && strcmp(field, "audit") == 0) { /* There is a leader. */
+        kl_gate_refuse(x, info->http_code, info->azure, NULL, "The call failed: %s.", explanation);
+        return;
+    }
     switch (status) {
     case KL_UNAUTHENTICATED:
         kl_gate_challenge(x, explanation);

@@ -557,7 +557,8 @@ static int mention_audit_log(const struct watch *w, int code, const char *advice
     if (code == KL_CLI_OK) {
         (void)kl_cli_complain(
             w->cli, KL_CLI_OK,
-            "no other node has most of the audit records of the calls that node %llu served; %s",
+            "no other node has most audit records of the calls that node %llu served, such as "
+            "reads and new versions; %s",
             (unsigned long long)w->node_id, advice);
     }
     return code;

@@ -47,6 +47,8 @@ size_t kl_reply_pack_error(const struct kl_answer *answer, uint8_t out[KL_REPLY_
          * its field. */
         if (answer->reason == KL_REASON_VAULT_TOO_LARGE) { /* The disk is not full yet. */
             (void)snprintf(message, TEXT_MAX, "disk space is low: %s", error.limit);
+        } else if (answer->status == KL_UNAVAILABLE && strcmp(error.field, "audit") == 0) {
+            (void)snprintf(message, TEXT_MAX, "%s", error.limit); /* There is a leader. */
         } else if (strcmp(error.limit, info->text) != 0) {
             (void)snprintf(message, TEXT_MAX, "%s: %s: %s", info->text, error.field, error.limit);
         } else if (strcmp(error.field, "blob") != 0) {

@@ -5,6 +5,7 @@ The test mounts small file systems, so it skips itself if it cannot have a mount
 import contextlib
 import json
 import os
+import shutil
 import sys
 from pathlib import Path
 
@@ -97,19 +98,43 @@ def a_node_without_space_hands_over(c):
     assert c.vault("team", 1).ask("GET", "/secrets/s1")["value"] == "v"
 
 
+def a_purge_needs_a_log(c):
+    """While the long-term logs fail too, the record of a deletion waits in memory, and a purge is refused."""
+    def is_refused():
+        """A node that has just become the leader may not have noticed the failure yet."""
+        https.ask("PUT", "/secrets/last", {"value": "v"})
+        https.ask("DELETE", "/secrets/last")
+        status, answer = https.send("DELETE", "/deletedsecrets/last")
+        return status == 429 and "audit records" in answer["error"]["message"]
+
+    os.mkdir("unmounted")
+    for n in NODES:
+        shutil.copy(f"data-{n}/long-term-audit/records.log", f"unmounted/{n}")
+        os.symlink(Path(f"mounted/{n}").absolute(), "link")
+        os.replace("link", f"data-{n}/long-term-audit/records.log")
+    https = c.vault("team", 1)
+    until("a refused purge", is_refused)
+    os.rename("unmounted", "mounted")
+
+
 def purges_outlast_reads(c):
     for n in NODES[1:]:
         fill(n)
         spend_reserve(c, n)
     until("a refusal", c.refuses_a_value)
+    status, answer = c.vault("team", 1).send("GET", "/secrets/s1")
+    assert status == 503 and "returns no values" in answer["error"]["message"], answer
     for name in NAMES[:3]:
         c.kluis(f"secret delete --vault-name team --name {name}")
         c.kluis(f"secret purge --vault-name team --name {name}")
+    a_purge_needs_a_log(c)
     for n in NODES:
         os.remove(f"audit-{n}/filler")
     c.kluis("secret show --vault-name team --name s5")
     until("the problem to end", lambda: not c.problem("audit_withholding") and not c.problem("audit_disk_full"))
-    assert set(column(c.search("--operation SecretPurge --result OK"), "object")) == set(NAMES[:3])
+    until("the long-term logs to work", lambda: not c.problem("audit_long_term_failing"))
+    assert set(column(c.search("--operation SecretPurge --result OK"), "object")) - {"last"} == set(NAMES[:3])
+    assert c.search("--object secret/last --operation SecretDelete --result OK")
 
 
 def main():
