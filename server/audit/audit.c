@@ -102,7 +102,7 @@ static void check_space(struct kl_audit *a, size_t n)
     bool summarizes;
 
     kl_audit_reserve_update(&a->reserve, &a->file.trail, n);
-    a->uses_reserve = a->reserve.in_use;
+    a->uses_reserve = a->reserve.in_use && !a->reserve.shares_disk;
     summarizes = alone && !a->refuse && a->reserve.low;
     if (summarizes != a->summarizes_reads) {
         a->summarizes_reads = summarizes;

@@ -189,7 +189,8 @@ uint64_t kl_audit_lost(const struct kl_audit *audit);
 uint64_t kl_audit_records(const struct kl_audit *audit);
 /* Returns true while no sink accepts records, the writer is blocked, or first reads get no record. */
 bool kl_audit_fails(const struct kl_audit *audit);
-/* Returns true while the audit file's disk is so full that its reserve cannot be replenished. */
+/* Returns true while the audit file has a disk of its own that is too full to replenish the reserve.
+ * The stores report the state of their disk. */
 bool kl_audit_uses_reserve(const struct kl_audit *audit);
 /* Writes pending summaries, syncs the file, stops the thread and frees the log. No write may be in
  * progress. NULL is allowed. */

@@ -133,8 +133,7 @@ static bool audit_loses(struct check *c)
 
 static bool audit_disk_is_full(struct check *c)
 {
-    return kl_audit_uses_reserve(c->node->audit) && !kl_audit_fails(c->node->audit) &&
-           !atomic_load(&c->node->disk_full);
+    return kl_audit_uses_reserve(c->node->audit) && !kl_audit_fails(c->node->audit);
 }
 
 static bool long_term_audit_fails(struct check *c)
