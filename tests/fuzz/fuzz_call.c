@@ -241,8 +241,10 @@ static enum kl_status lists_all(const struct kl_call *call, const Kluis__Store__
     return KL_OK;
 }
 
-static enum kl_status approves(const struct kl_call *call, const char *approver, bool *yes)
+static enum kl_status approves(const struct kl_call *call, const char *approver, uint64_t serial,
+                               bool *yes)
 {
+    (void)serial;
     (void)call;
     (void)approver;
     *yes = true;
