@@ -1,7 +1,9 @@
 // A vault's Access page, which shows and edits its access policies and role assignments.
 import { graph, ifForbidden, lastPart, management, whoami } from './api.js';
 import { ask, checkbox, group, input, select } from './dialog.js';
-import { actions, badge, button, code, done, failure, h, heading, link, nothing, notice, table } from './dom.js';
+import {
+  actions, badge, button, code, done, failure, h, heading, link, nothing, notice, refreshButton, table,
+} from './dom.js';
 import { principalOf } from './groups.js';
 import { KINDS } from './kinds.js';
 import { changeVault, findVault } from './vaults.js';
@@ -130,7 +132,7 @@ export async function accessPage(name) {
   const byRoles = vault.properties.enableRbacAuthorization;
   return [
     !byRoles && [
-      heading('h2', 'Access policies', button('Add policy', () => editPolicy(vault, 'Add policy'), { tone: 'primary' })),
+      heading('h2', 'Access policies', refreshButton(), button('Add policy', () => editPolicy(vault, 'Add policy'), { tone: 'primary' })),
       await policies(vault).catch(failure),
     ],
     heading('h2', 'Roles', button('Assign role', () => assignRole(vault, roles), { tone: byRoles && 'primary' })),

@@ -2,8 +2,8 @@
 import { changedError, isSame, vaultHost } from './api.js';
 import { ask, askToPurge, checkbox, dialog } from './dialog.js';
 import {
-  actions, announce, badge, button, count, done, fill, h, heading, listing, notice, quiet, table,
-  tagList, time, watchPage,
+  actions, announce, badge, button, count, done, fill, h, heading, listing, notice, quiet,
+  refreshButton, table, tagList, time, watchPage,
 } from './dom.js';
 import { KINDS } from './kinds.js';
 import { nameOf, searchable } from './objects.js';
@@ -124,7 +124,7 @@ async function deletedList(vault, kind) {
       Actions: (item) => deletedButtons(vault, kind, item),
     },
   });
-  return [heading('h2', label), list];
+  return [heading('h2', label, kind === KINDS[0] && refreshButton()), list];
 }
 
 export const deletedObjectsPage = (vault) =>

@@ -227,7 +227,7 @@ function deletedButtons({ id, name: about, properties: { vaultId, location, dele
 
 export async function deletedVaultsPage() {
   return [
-    heading('h1', 'Deleted vaults'),
+    heading('h1', 'Deleted vaults', refreshButton()),
     await listing({
       label: 'Deleted vaults',
       pages: inAllSubscriptions(`${PROVIDER}/deletedVaults`),

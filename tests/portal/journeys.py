@@ -364,7 +364,7 @@ class Journeys:
         for command in "recover", "delete":
             kluis(f"vault {command} --name {self.spare}")
         submit(b, f"Purge {self.spare}", {"Name": self.spare}, "Purge", "has changed since this page was loaded")
-        b.click("Cancel", "Vaults", "Deleted vaults")
+        b.click("Cancel", "Refresh")
         submit(b, f"Purge {self.spare}", {"Name": self.spare}, "Purge", "no deleted vaults")
 
     def long_lists(self, b):
