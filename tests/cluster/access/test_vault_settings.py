@@ -131,7 +131,8 @@ def leaving_rbac_withdraws_the_roles(c):
         fails(c, f"{command} roles.vault", CONFLICT, "no longer uses RBAC")
     assert not c.succeeds("vault show --name revived") and c.kluis("secret list --vault-name begun") == []
     for name in "begun", "revived":
-        assert c.kluis(f"vault restore --file roles.vault --name {name} --with-access")["properties"]["enableRbacAuthorization"]
+        restored = c.kluis(f"vault restore --file roles.vault --name {name} --with-access")
+        assert restored["properties"]["enableRbacAuthorization"]
 
 
 def a_lost_original_may_have_been_stricter(c):
@@ -209,7 +210,8 @@ def an_outdated_etag_fails(c):
 def a_put_is_one_write(c):
     def put(default_action, policies, **headers):
         properties = {"networkAcls": {"defaultAction": default_action}, "accessPolicies": policies}
-        return send(c.management(1), "PUT", f"{VAULTS}/whole", {"location": "west", "properties": properties}, **headers)
+        body = {"location": "west", "properties": properties}
+        return send(c.management(1), "PUT", f"{VAULTS}/whole", body, **headers)
 
     def tag():
         https = c.management(2)
@@ -413,8 +415,9 @@ def main():
         for test in (a_restore_grants_nothing_that_was_withdrawn, a_withdrawal_during_a_restore_counts,
                      each_run_needs_its_own_consent, a_copy_is_as_strict_as_its_original,
                      leaving_rbac_withdraws_the_roles, a_lost_original_may_have_been_stricter,
-                     an_outdated_etag_fails, a_put_is_one_write, concurrent_patches_all_stay, outdated_previous_values_fail,
-                     a_new_version_replaces_only_the_settings_that_were_read, rules_restrict,
+                     an_outdated_etag_fails, a_put_is_one_write, concurrent_patches_all_stay,
+                     outdated_previous_values_fail, a_new_version_replaces_only_the_settings_that_were_read,
+                     rules_restrict,
                      a_put_that_may_not_change_policies_changes_nothing, leaving_rbac_revives_no_replaced_policy):
             test(cluster)
 

@@ -141,8 +141,8 @@ def vault_with_ca(cluster, vault):
     Path("leaf.json").write_text(json.dumps(LEAF | {"keyProperties": {"keyType": "EC", "reuseKey": True}}))
     cluster.kluis(f"vault create --name {vault}")
     cluster.kluis(f"certificate create --vault-name {vault} --name root --policy @ca.json")
-    cluster.kluis(f"certificate issuer create --vault-name {vault} --issuer-name internal --provider-name Kluis --ca root "
-                  "--dns-names www.example.com pay.example.com --max-lifetime P30D")
+    cluster.kluis(f"certificate issuer create --vault-name {vault} --issuer-name internal --provider-name Kluis "
+                  "--ca root --dns-names www.example.com pay.example.com --max-lifetime P30D")
     for file in "first", "second":
         cluster.kluis(f"certificate create --vault-name {vault} --name www --policy @leaf.json")
         cluster.kluis(f"certificate download --vault-name {vault} --name www --file {file}.crt --force")
@@ -176,7 +176,8 @@ def test_withdrawn_names(cluster):
         assert "has withdrawn" in expect(cluster, CONFLICT, f"{restore} narrow")
     cluster.kluis("backup rehearse names.vault")
     cluster.kluis(f"{restore} narrow --with-access")
-    cluster.kluis(f"certificate issuer update {issuer} --dns-names new.example.com pay.example.com www.example.com --enabled true")
+    cluster.kluis(f"certificate issuer update {issuer} --enabled true "
+                  "--dns-names new.example.com pay.example.com www.example.com")
     cluster.kluis(f"{restore} wide")
 
 
@@ -189,7 +190,8 @@ def test_compromised_key(cluster):
     cluster.kluis(revoke, first)
     alone = "certificate restore --vault-name stolen --file www.blob"
     whole = "vault restore --file stolen.vault"
-    for code, command in (REFUSED, alone), (CONFLICT, f"{whole} --objects certificate/www"), (CONFLICT, f"{whole} --name returned"):
+    for code, command in ((REFUSED, alone), (CONFLICT, f"{whole} --objects certificate/www"),
+                          (CONFLICT, f"{whole} --name returned")):
         assert second in expect(cluster, code, command)
     cluster.kluis(f"{alone} --with-access")
     purge(cluster, "certificate", "--vault-name stolen --name www")
@@ -208,9 +210,11 @@ def test_pending_renewal(cluster):
         cluster.kluis("vault backup --name renews --file renews.vault --force")
         cluster.kluis("certificate pending delete --vault-name renews --name www")
     purge(cluster, "certificate", "--vault-name renews --name www")
-    assert "request was left out" in expect(cluster, PARTIAL, "vault restore --file renews.vault --objects certificate/www")
+    message = expect(cluster, PARTIAL, "vault restore --file renews.vault --objects certificate/www")
+    assert "request was left out" in message
     cluster.kluis("certificate show --vault-name renews --name www")
-    assert "waits to be signed" in expect(cluster, CONFLICT, "vault restore --file again.vault --objects certificate/shop")
+    message = expect(cluster, CONFLICT, "vault restore --file again.vault --objects certificate/shop")
+    assert "waits to be signed" in message
 
 
 def test_cluster_restore(cluster):

@@ -32,7 +32,8 @@ def main():
         c.kluis("vault create --name team")
         c.kluis(f"vault set-policy --name team --spn {app['appId']} --key-permissions sign")
         c.vault("team", 1).ask("POST", "/keys/lasting/create", {"kty": "RSA"})
-        c.vault("team", 1).ask("POST", "/keys/brief/create", {"kty": "RSA", "attributes": {"exp": int(time.time()) + HOUR}})
+        brief = {"kty": "RSA", "attributes": {"exp": int(time.time()) + HOUR}}
+        c.vault("team", 1).ask("POST", "/keys/brief/create", brief)
         c.lead(1)
         token = until("a login", lambda: c.access_token(app, 1))
         calls = [("/keys/lasting/sign", token, 401), ("/keys/brief/sign", None, 403)]
