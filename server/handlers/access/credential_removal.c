@@ -200,7 +200,8 @@ static enum kl_status revoke_again(struct kl_call *call, Kluis__Item__Principal 
     }
     return kl_call_field(call, KL_NOT_FOUND, "credential_id",
                          "the principal has no such credential, and no record of its removal; "
-                         "check the id, or disable and enable the principal to end all its tokens");
+                         "check the id, or disable the principal for 65 minutes to end all its "
+                         "tokens");
 }
 
 enum removal {

@@ -519,7 +519,8 @@ static void set_password(Kluis__Item__Principal *now, Kluis__Item__Credential *p
     now->credentials = all;
 }
 
-/* Ends the tokens that an update withdraws. Disabling ends all, so that enabling revives none. */
+/* Ends the tokens that an update withdraws. Disabling a user ends all, so that enabling revives no
+ * refresh token. A service has none, and its credentials would get it new access tokens anyway. */
 static enum kl_status end_withdrawn_tokens(struct kl_call *call,
                                            const Kluis__V1__PrincipalUpdateRequest *req,
                                            const Kluis__Item__Principal *old,
@@ -527,9 +528,9 @@ static enum kl_status end_withdrawn_tokens(struct kl_call *call,
 {
     uint32_t level = KL_LEVEL_1;
     enum kl_status st = kl_call_level(call, &level);
-    /* Enabling counts too, because earlier releases disabled a principal and kept its tokens. */
-    const bool ends_all =
-        level >= KL_LEVEL_18 && (now->disabled != old->disabled || req->password[0] != '\0');
+    /* Enabling counts too, because earlier releases disabled a user and kept its tokens. */
+    const bool ends_all = level >= KL_LEVEL_18 && old->kind == KL_PRINCIPAL_USER &&
+                          (now->disabled != old->disabled || req->password[0] != '\0');
 
     if (st == KL_OK) {
         st = kl_note_removed_credentials(call, old, req->keep_tokens || ends_all, now);

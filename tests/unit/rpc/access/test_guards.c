@@ -270,9 +270,10 @@ TEST(guards, approval_ends_with_the_tokens)
     CHECK_OK(run(&s, ADMIN, "Delete", SECRET));
     CHECK_STATUS(run(&s, s.ann.token, "Purge", SECRET), KL_NOT_ALLOWED);
     for (int i = 0; i < 2; i++) {
-        set_disabled(&s, &s.ann, true);
-        set_disabled(&s, &s.ann, false);
-        people_login(s.f, &s.ann);
+        const struct person stolen = s.ann;
+
+        s.ann = people_with_new_secret(s.f, stolen);
+        CHECK_OK(people_revoke(s.f, &stolen));
         CHECK_STATUS(run(&s, i == 0 ? s.ann.token : s.bob.token, "Purge", SECRET), KL_NOT_ALLOWED);
     }
     CHECK_STATUS(run(&s, ADMIN, "Purge", SECRET), KL_NOT_ALLOWED);

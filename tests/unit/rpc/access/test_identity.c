@@ -125,8 +125,6 @@ TEST(identity, disabled_and_deleted)
     update.password = TEXT("");
     update.disabled = false;
     CHECK_OK(call_status(f, "/kluis.v1.Principals/Update", &update.base));
-    CHECK_EQ(people_status(f, &p, "/kluis.v1.Identity/Whoami", &me.base), KL_UNAUTHENTICATED);
-    people_login(f, &p);
     CHECK_OK(people_status(f, &p, "/kluis.v1.Identity/Whoami", &me.base));
     gone.id = p.id;
     CHECK_OK(call_status(f, "/kluis.v1.Principals/Delete", &gone.base));

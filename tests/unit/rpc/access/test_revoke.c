@@ -469,21 +469,6 @@ TEST(revoke, short_assertion_can_be_reused)
 
 /* ---- the tokens of one credential ---- */
 
-static struct person with_new_secret(struct fix *f, struct person p)
-{
-    Kluis__V1__PrincipalAddCredentialRequest req =
-        KLUIS__V1__PRINCIPAL_ADD_CREDENTIAL_REQUEST__INIT;
-    struct answer a;
-
-    req.id = p.id;
-    a = succeeds(f, ADD_CREDENTIAL, &req.base);
-    (void)snprintf(p.secret, sizeof p.secret, "%s",
-                   ((Kluis__V1__PrincipalAddCredentialResponse *)a.response)->secret);
-    answer_free(&a);
-    people_login(f, &p);
-    return p;
-}
-
 /* Level 19 is that of a cluster during a rolling upgrade from release 0.19. */
 TEST(revoke, a_removal_ends_tokens_or_is_refused)
 {
@@ -493,7 +478,7 @@ TEST(revoke, a_removal_ends_tokens_or_is_refused)
         KLUIS__V1__PRINCIPAL_REMOVE_CREDENTIAL_REQUEST__INIT;
     struct fix *f = at_level(KL_LEVEL_17);
     struct person rotated = people_service(f, "job");
-    struct person stolen = with_new_secret(f, rotated);
+    struct person stolen = people_with_new_secret(f, rotated);
 
     req.id = rotated.id;
     req.credential_id = rotated.credential_id;
@@ -515,13 +500,13 @@ TEST(revoke, a_full_list_revives_no_token)
     const Kluis__V1__WhoamiRequest me = KLUIS__V1__WHOAMI_REQUEST__INIT;
     struct fix *f = at_level(KL_LEVEL_17);
     const struct person first = people_service(f, "job");
-    struct person kept = with_new_secret(f, first);
+    struct person kept = people_with_new_secret(f, first);
 
     CHECK_STATUS(people_revoke(f, &first), KL_QUORUM);
     fix_raise(f, 0, KL_LEVEL_18);
     CHECK_OK(people_revoke(f, &first));
     for (int i = 0; i < 42; i++) {
-        const struct person next = with_new_secret(f, first);
+        const struct person next = people_with_new_secret(f, first);
 
         people_login(f, &kept);
         CHECK_OK(people_revoke(f, &next));
