@@ -98,7 +98,10 @@ def authorities():
     blob = must("POST", "/certificates/top/backup")
     must("DELETE", "/certificates/top")
     must("DELETE", "/deletedcertificates/top")
-    must("POST", "/certificates/restore", blob)
+    # The CA has never had a list, so nothing shows that this vault is its original.
+    refused("may lack revocations", "POST", "/certificates/restore", blob)
+    Path("top.blob").write_bytes(base64.urlsafe_b64decode(blob["value"] + "=="))
+    kluis("certificate restore --vault-name team --file top.blob --with-access")
     refused("certificate", "PATCH", "/keys/top/", {"key_ops": ["sign"]})
     versions = must("GET", "/keys/top/versions")["value"]
     assert len(versions) == 2

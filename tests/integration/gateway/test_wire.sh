@@ -62,7 +62,7 @@ gives EC .key.kty POST //keys/k/create '{"kty":"EC"}'
 gives "$(url team)/keys/k" '.value[0].kid' GET //keys
 
 # ---- a write refuses a condition that it would ignore
-key="$(url team)/keys/k" json='Content-Type: application/json'
+key="team.vault.$at/keys/k" json='Content-Type: application/json'
 sends 400 "$key?api-version=7.4" -X PATCH -H "$auth" -H 'If-Match: "1"' -H "$json" -d '{"key_ops":["sign"]}'
 sends 400 "$key?api-version=7.4" -X DELETE -H "$auth" -H 'If-Match: "1"'
 sends 400 "$key/create?api-version=7.4" -H "$auth" -H 'If-None-Match: *' -H "$json" -d '{"kty":"EC"}'
