@@ -749,13 +749,16 @@ bool kl_role_is_scoped(const struct kl_role *role)
 
 /* ---- the decision ---- */
 
-/* Azure has management actions for the secrets and keys that a template writes. No role needs them
- * in kluis, but a role that excludes them does not count for such a write. */
+/* Azure has management actions for a template, and for the secrets and keys that it writes. No role
+ * needs them in kluis, but a role that excludes them does not count for such a write. */
 static uint64_t excluded_deployments(const struct kl_role *role)
 {
     const char *const *entries = role->not_actions;
     const size_t n = role->not_actions_n;
 
+    if (any_covers(entries, n, "Microsoft.Resources/deployments/write")) {
+        return BIT(KL_PERMISSION_SECRET_SET) | BIT(KL_PERMISSION_KEY_CREATE);
+    }
     return (any_covers(entries, n, VAULT "secrets/write") ? BIT(KL_PERMISSION_SECRET_SET) : 0) |
            (any_covers(entries, n, VAULT "keys/write") ? BIT(KL_PERMISSION_KEY_CREATE) : 0);
 }

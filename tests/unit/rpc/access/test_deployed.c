@@ -138,6 +138,7 @@ TEST(deployed, who_may_write)
         {"no policies", "/", NULL, "could_assign_role"},
         {"only removes", "/", NULL, NULL},
         {"no secrets", "/", NULL, NULL},
+        {"no templates", "/", NULL, NULL},
         {"no keys", "/", "could_set_policy", "permission"},
     };
     struct fix *f = cluster_new(KL_LEVEL_12);
@@ -145,6 +146,7 @@ TEST(deployed, who_may_write)
     define(f, "no policies", "*", "Microsoft.KeyVault/vaults/accessPolicies/write", NULL);
     define(f, "only removes", "Microsoft.Authorization/*", "*/roleAssignments/write", NULL);
     define(f, "no secrets", "*", "Microsoft.KeyVault/vaults/secrets/write", NULL);
+    define(f, "no templates", "*", "Microsoft.Resources/deployments/*", NULL);
     define(f, "no keys", "*", "Microsoft.KeyVault/vaults/keys/write", "*");
     for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++) {
         char name[16];
