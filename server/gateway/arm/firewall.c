@@ -93,8 +93,8 @@ Kluis__V1__FirewallChange *kl_arm_firewall_read(struct kl_exchange *x, const jso
     *change = (Kluis__V1__FirewallChange)KLUIS__V1__FIREWALL_CHANGE__INIT;
     *to = (Kluis__V1__Firewall)KLUIS__V1__FIREWALL__INIT;
     change->settings = to;
+    /* A PUT replaces the rules, but opens a closed vault only if it says Allow. */
     if (!patch && !kl_json_is_empty(acls)) {
-        to->default_action = kl_arm_packed("Allow");
         to->bypass = kl_arm_packed("AzureServices");
         change->replace_ip_rules = true;
     }

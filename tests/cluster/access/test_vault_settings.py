@@ -400,6 +400,9 @@ def rules_restrict(c):
     rules = {"networkAcls": {"ipRules": [{"value": "10.1.0.0/16"}]}}
     assert c.management(2).ask("PATCH", f"{VAULTS}/busy", {"properties": rules})["properties"]["networkAcls"][
         "defaultAction"] == "Allow"
+    for name, action in ("created", "Deny"), ("staged", "Allow"), ("fresh", "Allow"):
+        answer = c.management(2).ask("PUT", f"{VAULTS}/{name}", {"location": "west", "properties": rules})
+        assert answer["properties"]["networkAcls"]["defaultAction"] == action, name
 
     remove = "vault network-rule remove --name added --ip-address"
     fails(c, f"{remove} 10.0.0.0/8", PARTIAL, "10.1.0.0/16 still admits a part")
