@@ -13,7 +13,7 @@ import re
 
 DAY_S = 86400
 UUID = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
-ID = re.compile(rf"{UUID}|[0-9a-f]{{24,}}|kluis-operator[.\w]+")
+ID = re.compile(rf"{UUID}|[0-9a-f]{{24,}}|(?<=-request-)[0-9a-f]{{8}}\b|kluis-operator[.\w]+")
 EVENT_POSITION = re.compile(r"\b[0-9a-f]{12}-\d+-")
 SERIAL = re.compile(r"\b[0-9A-F]{28,}\b")
 JWT = re.compile(r"(eyJ[\w-]+)\.(eyJ[\w-]+)\.[\w-]+")
