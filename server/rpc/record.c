@@ -396,14 +396,6 @@ static enum kl_status ensure_request_id(struct kl_work *w)
     return st;
 }
 
-static bool is_purge(const struct kl_route *route)
-{
-    return route->permission == KL_PERMISSION_VAULT_PURGE ||
-           route->permission == KL_PERMISSION_SECRET_PURGE ||
-           route->permission == KL_PERMISSION_KEY_PURGE ||
-           route->permission == KL_PERMISSION_CERTIFICATE_PURGE;
-}
-
 static bool lacks_space(const struct kl_work *w)
 {
     struct kl_group_status group = {.no_space = false};
@@ -423,7 +415,8 @@ static enum kl_status check_long_term(struct kl_work *w)
                        : call->principal != NULL ? call->principal->name
                                                  : NULL;
 
-    if (is_purge(call->route) && !kl_audit_takes_purges(w->d->o.audit) && !lacks_space(w)) {
+    if (kl_permission_is_purge(call->route->permission) && !kl_audit_takes_purges(w->d->o.audit) &&
+        !lacks_space(w)) {
         return kl_call_field(call, KL_EXHAUSTED, "audit",
                              "this node cannot write audit records, so nothing was purged; ask an "
                              "operator to free space for the audit logs");
