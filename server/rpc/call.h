@@ -364,10 +364,10 @@ static inline uint64_t kl_login_time_ms(const struct kl_work *w)
     return own_ms > w->proven_ms ? own_ms : w->proven_ms;
 }
 
-/* Takes the time from the answers to w->confirm, and returns true, if this node's is far behind. */
+/* Takes the time from the answers to w->confirm, and returns true, if the call's is far behind. */
 static inline bool kl_work_take_proven_time(struct kl_work *w)
 {
-    const bool behind = w->confirm.calendar_ms > kl_login_time_ms(w) + KL_CLOCK_AGREE_MS;
+    const bool behind = w->confirm.calendar_ms > w->call.login_ms + KL_CLOCK_AGREE_MS;
 
     w->proven_ms = behind ? w->confirm.calendar_ms : w->proven_ms;
     return behind;
@@ -381,7 +381,7 @@ static inline void kl_work_read_clocks(struct kl_work *w)
     w->call.time_ms = kl_time_ms(w->d);
     w->call.calendar_ms = o->calendar == NULL ? w->call.time_ms : kl_clock_wall_ms(o->calendar);
     w->call.login_ms = o->login == NULL ? w->call.time_ms : kl_clock_wall_ms(o->login);
-    if (w->proven_ms > w->call.login_ms) {
+    if (w->proven_ms > w->call.calendar_ms) {
         w->call.calendar_ms = w->call.login_ms = w->proven_ms;
     }
 }

@@ -34,10 +34,12 @@ static void send_answer(const struct answer *a, bool agrees)
 {
     Kluis__Peer__ReadIndexResult body = KLUIS__PEER__READ_INDEX_RESULT__INIT;
     Kluis__Peer__Message m = KLUIS__PEER__MESSAGE__INIT;
+    const uint64_t own_ms = kl_rounds_calendar_ms(a->rounds);
 
     body.id = a->id;
     body.index = agrees ? a->index : 0;
-    body.calendar_ms = kl_rounds_calendar_ms(a->rounds);
+    /* The round may have shown that the leader's time is behind too. */
+    body.calendar_ms = own_ms > a->confirm.calendar_ms ? own_ms : a->confirm.calendar_ms;
     m.body_case = KLUIS__PEER__MESSAGE__BODY_READ_INDEX_RESULT;
     m.read_index_result = &body;
     kl_rounds_send(a->rounds, &a->to, 1, a->group, &m.base);

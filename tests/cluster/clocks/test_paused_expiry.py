@@ -43,6 +43,8 @@ def main():
 
         pause(c.processes[PAUSED])
         c.set_clock_error(2 * HOUR, nodes=(1, 2))
+        for n in 1, 2:  # A node holds purges from the moment at which its own time follows the clocks.
+            until(f"node {n} to notice", lambda: c.clock(n).get("purgesHeld"))
         for path, who, refusal in calls:
             until("the leader to refuse", lambda: signer(c, 1, who).send("POST", path, SIGN)[0] == refusal)
         for https, (path, _, _) in zip(waiting, calls):
