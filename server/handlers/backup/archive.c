@@ -29,6 +29,7 @@
 #include "server/core/move/move.h"
 #include "server/core/moves.h"
 #include "server/crypto/backup/segment.h"
+#include "server/handlers/backup/archive_report.h"
 
 #define OP(name) KLUIS__LOG__COMMAND__OP_##name
 
@@ -212,14 +213,10 @@ enum kl_status kl_archive_start_chain(struct kl_call *call, const uint8_t id[KL_
 static void report(struct kl_call *call, const struct kl_archive_segment *mark)
 {
     const Kluis__V1__ClusterArchiveReadRequest *req = (const void *)call->request;
-    struct kl_archive_progress progress = {.keep = mark->through, .seen_ms = call->time_ms};
     struct kl_archive_segment stored;
 
-    if (open_mark(call, req->stored, mark->history, &stored)) {
-        progress.keep = progress.stored = stored.through;
-        progress.stored_ms = stored.cluster_ms;
-    }
-    kl_group_archive_report(call->group, &progress);
+    kl_archive_report(call, mark,
+                      open_mark(call, req->stored, mark->history, &stored) ? &stored : NULL);
 }
 
 /* Answers with the entries after the mark `s`, or sets *ended. */
