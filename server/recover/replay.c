@@ -16,8 +16,6 @@
 #include <limits.h>
 #include <unistd.h>
 
-enum { CACHE_BYTES = 8 << 20, BATCH_BYTES = 1 << 20 };
-
 /* The group that is being replayed. */
 struct group {
     const struct kl_replay *replay;
@@ -29,91 +27,13 @@ struct group {
     struct kl_buf entries;
     uint64_t cluster_ms; /* The latest cluster time that is known to be before the cut. */
     bool cut;            /* An entry after the cut has been reached. */
-    /* The output. */
-    FILE *out;
-    struct kl_archive *archive;
-    struct kl_archive_place place;
-    struct kl_buf plain;
-    enum kl_status st;
 };
-
-/* ---- the result ---- */
-
-static enum kl_status write_bytes(struct group *g, struct kl_bytes bytes)
-{
-    return fwrite(bytes.ptr, 1, bytes.len, g->out) == bytes.len ? KL_OK : KL_IO;
-}
-
-static enum kl_status write_part(struct group *g, bool last)
-{
-    struct kl_buf part = KL_BUF(KL_ARCHIVE_PART_MAX);
-    enum kl_status st = kl_archive_put(g->archive, &g->place, last, kl_buf_bytes(&g->plain), &part);
-
-    st = st == KL_OK ? write_bytes(g, kl_buf_bytes(&part)) : st;
-    kl_buf_clear(&g->plain);
-    kl_buf_wipe(&part);
-    return st;
-}
-
-static bool write_record(void *arg, struct kl_bytes key, struct kl_bytes value)
-{
-    struct group *g = arg;
-
-    if (!kl_backup_leaves_out(key)) {
-        g->st = g->plain.len >= KL_ARCHIVE_PART_FULL ? write_part(g, false) : KL_OK;
-        g->st = g->st == KL_OK ? kl_backup_add_record(&g->plain, key, value) : g->st;
-    }
-    return g->st == KL_OK;
-}
-
-static enum kl_status write_group(struct group *g)
-{
-    static const struct kl_bytes none = {NULL, 0};
-    const struct kl_checked_chain *chain = g->replay->chain;
-    uint8_t bytes[KL_ARCHIVE_HEAD_LEN] = {0};
-    const struct kl_bytes head = kl_bytes_of(bytes, sizeof bytes);
-    enum kl_status st;
-
-    g->head.index = g->done.index;
-    g->head.time_ms =
-        g->replay->to_ms == UINT64_MAX ? chain->groups[g->done.id].until_ms : g->replay->to_ms;
-    st = kl_archive_new(chain->ring, &g->head, bytes);
-    st = st == KL_OK ? kl_archive_open(chain->ring, head, NULL, &g->archive) : st;
-    st = st == KL_OK ? write_bytes(g, head) : st;
-    memcpy(g->place.before, bytes + sizeof bytes - sizeof g->place.before, sizeof g->place.before);
-    st = st == KL_OK ? kl_kv_scan(g->store.kv, NULL, none, none, write_record, g) : st;
-    st = st == KL_OK ? g->st : st;
-    return st == KL_OK ? write_part(g, true) : st;
-}
-
-/* ---- the base ---- */
 
 static enum kl_status write_batch(struct group *g)
 {
     enum kl_status st = kl_batch_status(&g->batch);
 
     return st == KL_OK && g->batch.count != 0 ? kl_kv_write(g->store.kv, &g->batch, false) : st;
-}
-
-static enum kl_status load_base(struct group *g, struct kl_restore_file *base, struct kl_why *why)
-{
-    struct kl_bytes key;
-    struct kl_bytes value;
-    enum kl_status st = kl_kv_separate(g->store.kv);
-
-    while (st == KL_OK && (st = kl_restore_file_record(base, &key, &value, why->text,
-                                                       sizeof why->text)) == KL_OK) {
-        if (kl_bytes_eq(key, kl_bytes_str(KL_BACKUP_SETTINGS_KEY))) {
-            st = kl_backup_add_record(&g->plain, key, value);
-            continue;
-        }
-        kl_batch_put(&g->batch, key, value);
-        if (g->batch.ops.len > BATCH_BYTES) {
-            st = write_batch(g);
-            kl_batch_clear(&g->batch);
-        }
-    }
-    return st == KL_NOT_FOUND ? write_batch(g) : st;
 }
 
 /* ---- the entries ---- */
@@ -246,96 +166,51 @@ static enum kl_status advance_time(struct group *g)
 
 /* ---- all groups ---- */
 
-struct fence {
-    uint8_t bytes[KL_BACKUP_FENCE_MAX];
-    size_t len;
-};
-
-static enum kl_status read_fence(struct group *g, struct fence *fence)
-{
-    const struct kl_view view = kl_kv_view(&g->store);
-    Kluis__Store__TopologyRecord *topology = NULL;
-    Kluis__Store__MovesRecord *moves = NULL;
-    enum kl_status st = kl_core_topology(&view, &topology);
-
-    st = st == KL_OK ? kl_core_moves(&view, &moves) : st;
-    fence->len = st == KL_OK ? kl_backup_fence(topology, moves, fence->bytes) : 0;
-    kl_pb_wipe_free((ProtobufCMessage *)topology, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)moves, &kl_pb_allocator);
-    return st == KL_NOT_FOUND ? KL_OK : st;
-}
-
 static enum kl_status replay_group(struct group *g, struct kl_restore_file *base,
-                                   struct fence *fence, struct kl_why *why)
+                                   struct kl_why *why)
 {
-    char dir[PATH_MAX];
+    const struct kl_checked_chain *chain = g->replay->chain;
+    struct kl_scratch_group *loaded;
     uint64_t records = 0;
-    enum kl_status st;
+    enum kl_status st = kl_scratch_load_group(g->replay->into, base, &g->done.id, why);
 
-    (void)snprintf(dir, sizeof dir, "%s/g%u", g->replay->scratch, (unsigned)g->done.id);
+    loaded = &g->replay->into->groups[g->done.id];
+    g->head = loaded->head;
+    if (st == KL_NOT_FOUND ||
+        (st == KL_OK && (g->head.base_root == 0 || memcmp(g->head.id, chain->id, KL_ID_LEN) != 0 ||
+                         g->head.index != chain->groups[g->done.id].base))) {
+        (void)kl_explain(why, "%s/" KL_ARCHIVE_BASE_NAME " %s", chain->listed->folder.text,
+                         st == KL_OK ? "belongs to another chain" : "is truncated");
+        return KL_BLOB_TAMPERED;
+    }
+    g->store = loaded->store;
+    g->done.index = g->head.index;
     g->entries = KL_BUF(KL_ARCHIVE_ENTRIES_MAX);
-    g->plain = KL_BUF(KL_ARCHIVE_PLAIN_MAX);
     kl_batch_init(&g->batch, KL_BATCH_MAX);
-    st = kl_kv_leveldb_open(dir, CACHE_BYTES, &g->store.kv, why->text, sizeof why->text);
-    st = st == KL_OK ? load_base(g, base, why) : st;
     st = st == KL_OK ? apply_files(g, why) : st;
     if (st == KL_OK && g->replay->replayed != NULL &&
         (st = kl_kv_digest(g->store.kv, NULL, g->done.digest, &records)) == KL_OK) {
         g->replay->replayed(&g->done);
     }
     st = st == KL_OK ? advance_time(g) : st;
-    st = st == KL_OK ? write_group(g) : st;
-    st = st == KL_OK && g->done.id == 0 ? read_fence(g, fence) : st;
-    kl_kv_close(g->store.kv);
-    (void)kl_os_remove_tree(dir);
-    kl_archive_free(g->archive);
+    loaded->head.index = g->done.index;
+    loaded->head.time_ms =
+        g->replay->to_ms == UINT64_MAX ? chain->groups[g->done.id].until_ms : g->replay->to_ms;
     kl_batch_done(&g->batch);
     kl_buf_wipe(&g->entries);
-    kl_buf_wipe(&g->plain);
-    return st;
-}
-
-/* Reads the head of the base's next group, and checks that the chain's segments follow it. */
-static enum kl_status begin_group(struct group *g, struct kl_restore_file *base, struct kl_why *why)
-{
-    const struct kl_checked_chain *chain = g->replay->chain;
-    const struct kl_archive_head *head = NULL;
-    enum kl_status st =
-        kl_restore_file_group(base, &g->done.id, &head, why->text, sizeof why->text);
-
-    if (st == KL_NOT_FOUND ||
-        (st == KL_OK && (head->base_root == 0 || memcmp(head->id, chain->id, KL_ID_LEN) != 0 ||
-                         head->index != chain->groups[g->done.id].base))) {
-        (void)kl_explain(why, "%s/" KL_ARCHIVE_BASE_NAME " %s", chain->listed->folder.text,
-                         st == KL_OK ? "belongs to another chain" : "is truncated");
-        return KL_BLOB_TAMPERED;
-    }
-    if (st == KL_OK) {
-        g->head = *head;
-        g->done.index = head->index;
-    }
     return st;
 }
 
 enum kl_status kl_replay(const struct kl_replay *replay, struct kl_restore_file *base,
                          struct kl_why *why)
 {
-    const int fd = kl_os_temporary_file();
-    FILE *out = fd < 0 ? NULL : fdopen(fd, "w+");
-    struct fence fence = {.len = 0};
-    enum kl_status st = out == NULL ? KL_IO : KL_OK;
+    enum kl_status st = KL_OK;
 
     why->text[0] = '\0';
     for (size_t i = 0; st == KL_OK && i < replay->chain->groups_n; i++) {
-        struct group g = {.replay = replay, .out = out};
+        struct group g = {.replay = replay};
 
-        st = begin_group(&g, base, why);
-        st = st == KL_OK ? replay_group(&g, base, &fence, why) : st;
-    }
-    if (st == KL_OK) {
-        st = kl_restore_file_replace(base, out, kl_bytes_of(fence.bytes, fence.len));
-    } else if (fd >= 0) {
-        (void)(out == NULL ? close(fd) : fclose(out));
+        st = replay_group(&g, base, why);
     }
     if (st != KL_OK && why->text[0] == '\0') {
         (void)kl_explain(why, "the replay of %s failed: %s", replay->chain->listed->folder.text,

@@ -7,7 +7,7 @@
 #define KL_RECOVER_REPLAY_H
 
 #include "server/recover/chain_check.h"
-#include "server/recover/restore_file.h"
+#include "server/recover/scratch_cluster.h"
 
 struct kl_replayed_group {
     uint16_t id;
@@ -17,8 +17,8 @@ struct kl_replayed_group {
 
 struct kl_replay {
     const struct kl_checked_chain *chain;
-    uint64_t to_ms;      /* The calendar time of the cut, or UINT64_MAX to apply every entry. */
-    const char *scratch; /* An existing directory for the stores. */
+    uint64_t to_ms; /* The calendar time of the cut, or UINT64_MAX to apply every entry. */
+    struct kl_scratch_cluster *into;
     void (*replayed)(const struct kl_replayed_group *group); /* May be NULL. */
 };
 

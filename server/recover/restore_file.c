@@ -192,18 +192,34 @@ struct kl_keyring *kl_restore_file_keyring(const struct kl_restore_file *f)
     return f->ring;
 }
 
-enum kl_status kl_restore_file_replace(struct kl_restore_file *f, FILE *groups,
-                                       struct kl_bytes fence)
+struct kl_seal *kl_restore_file_seal(const struct kl_restore_file *f)
+{
+    return f->seal;
+}
+
+enum kl_status kl_restore_file_replace_header(struct kl_restore_file *f, struct kl_bytes packed)
+{
+    Kluis__Store__KeyringRecord *record =
+        kluis__store__keyring_record__unpack(&kl_pb_allocator, packed.len, packed.ptr);
+    enum kl_status st = KL_BLOB_MALFORMED;
+
+    kl_pb_wipe_free((ProtobufCMessage *)f->head, &kl_pb_allocator);
+    f->head = kluis__archive__cluster_head__unpack(&kl_pb_allocator, packed.len, packed.ptr);
+    kl_keyring_free(f->ring);
+    f->ring = NULL;
+    if (record != NULL && f->head != NULL) {
+        st = kl_keyring_open(f->seal, &kl_real_entropy, record, &f->ring);
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
+    return st;
+}
+
+enum kl_status kl_restore_file_replace_groups(struct kl_restore_file *f, FILE *groups)
 {
     (void)fclose(f->f);
     f->f = groups;
     f->groups_at = 0;
-    if (fence.len != f->head->fence.len) {
-        return KL_BLOB_TAMPERED; /* No chain spans a change of groups. */
-    }
-    if (fence.len != 0) {
-        memcpy(f->head->fence.data, fence.ptr, fence.len);
-    }
+    f->any = false;
     return fseek(groups, 0, SEEK_SET) == 0 ? KL_OK : KL_IO;
 }
 

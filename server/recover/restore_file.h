@@ -26,9 +26,13 @@ struct kl_bytes kl_restore_file_fence(const struct kl_restore_file *f);
 bool kl_restore_file_needs_shares(const struct kl_restore_file *f);
 /* Returns the keys of the backup, borrowed from f. */
 struct kl_keyring *kl_restore_file_keyring(const struct kl_restore_file *f);
-/* Takes over `groups`, and reads all groups from there. They have the same keys, and this fence. */
-KL_MUST_USE enum kl_status kl_restore_file_replace(struct kl_restore_file *f, FILE *groups,
-                                                   struct kl_bytes fence);
+/* Returns the seal that has opened them, borrowed from f. */
+struct kl_seal *kl_restore_file_seal(const struct kl_restore_file *f);
+/* Replaces the keys and the fence with those of another header under the same seal. */
+KL_MUST_USE enum kl_status kl_restore_file_replace_header(struct kl_restore_file *f,
+                                                          struct kl_bytes packed);
+/* Takes over `groups`, also on failure, and reads all groups from the start of that file. */
+KL_MUST_USE enum kl_status kl_restore_file_replace_groups(struct kl_restore_file *f, FILE *groups);
 /* Writes everything as one cluster backup, and syncs it. Afterwards f can only be closed. Returns
  * false with errno set. */
 bool kl_restore_file_save(struct kl_restore_file *f, int fd);

@@ -20,4 +20,13 @@ KL_MUST_USE enum kl_status kl_restore_source_open(const struct kl_restore_source
                                                   struct kl_restore_file **out, char *err,
                                                   size_t err_len);
 
+/* Does the same, but leaves the state of an archive or a cluster backup in temporary stores
+ * (restore_archive.h). Call kl_restored_state_done() afterwards, also after a failure. */
+struct kl_restored_state;
+struct kl_why;
+KL_MUST_USE enum kl_status kl_restore_source_load(const struct kl_restore_source *source,
+                                                  const struct kl_config *config,
+                                                  struct kl_restored_state *out,
+                                                  struct kl_why *why);
+
 #endif
