@@ -241,11 +241,16 @@ uint32_t kl_keyring_archive_root(const struct kl_keyring *ring)
     return (ring->value_keys_n << ROOT_VERSION_BITS) | kl_keyring_root(ring);
 }
 
+uint32_t kl_archive_root_reseals(uint32_t id)
+{
+    return id >> ROOT_VERSION_BITS;
+}
+
 enum kl_status kl_ring_archive_root(const struct kl_keyring *ring, uint32_t id,
                                     uint8_t key[KL_KEY_LEN])
 {
     const uint8_t *root = kl_ring_root(ring, id % (1u << ROOT_VERSION_BITS));
-    const uint32_t value_key = id >> ROOT_VERSION_BITS;
+    const uint32_t value_key = kl_archive_root_reseals(id);
 
     if (root == NULL || value_key > ring->value_keys_n) {
         return KL_SEALED;

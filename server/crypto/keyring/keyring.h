@@ -98,6 +98,8 @@ uint32_t kl_keyring_root(const struct kl_keyring *ring);
  * Its low 20 bits are the version of a root key, and the others the number of a value key, or 0. A
  * reseal keeps the root key, so only the value key keeps the old seal out of later archives. */
 uint32_t kl_keyring_archive_root(const struct kl_keyring *ring);
+/* Returns the number of the value key in such an id. */
+uint32_t kl_archive_root_reseals(uint32_t id);
 
 /*
  * ---- envelopes ----

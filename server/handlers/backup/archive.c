@@ -4,21 +4,21 @@
  *
  * The leader reads a range of entries from its tail (server/raft/group/tail.h), encrypts it as a
  * segment, and adds a mark, which says that after a read barrier the log ended here at this time.
- * The caller holds its position in that authenticated mark, so any later leader can continue the
- * chain. client/cli/archive/ stores the segments, and server/recover/replay.h replays them.
+ * The caller holds its position in that mark, so any later leader can continue the log.
+ * client/cli/archive/ stores the segments, and server/recover/replay.h replays them.
  *
  * A restore from the archive is consistent for these reasons:
  * - A base has every record, including the request ids. Without them, a retry in the log would be
  *   applied twice.
  * - Bases and segments use keys that derive from the archive root, because clusters can share a
- *   backup key. A segment is bound to its chain, its group, that group's history and its indexes.
+ *   backup key. A segment is bound to its base, its group, that group's history and its indexes.
  * - All groups are cut at one calendar time, as exactly as their leaders' clocks agree. Safety does
- *   not depend on that, because no chain holds a step of a move or a change of groups that needs a
- *   step in another group. The restore rebuilds the name claims.
- * - A node never exports a change of the keyring, which can hold the new seal under the old one.
+ *   not depend on that, because the restore decides each vault's group from the states that it finds
+ *   (server/recover/settle_moves.h), and rebuilds the name claims.
+ * - A node never exports a reseal, whose entry holds the new seal under the old one. It exports
+ *   every other keyring also outside the segment, which may need a root key from it.
  * - The archiver reads the metadata group last, and keeps the other groups' entries only if that
- *   log has reached its end without such a change. No stored entry therefore needs a key that the
- *   base lacks.
+ *   log has reached its end. No stored entry therefore needs a key that the archive lacks.
  */
 #include "server/handlers/backup/archive.h"
 
@@ -30,17 +30,30 @@
 #include "server/core/moves.h"
 #include "server/crypto/backup/segment.h"
 #include "server/handlers/backup/archive_report.h"
+#include "server/handlers/backup/fence.h"
 
 #define OP(name) KLUIS__LOG__COMMAND__OP_##name
 
+enum { PAGE_KEYRINGS_MAX = 4096 }; /* More than the entries of a page can hold. */
+
 static const char keys_changed[] = "the seal, the root key or the backup key has changed";
+static const char seal_changed[] = "the seal has changed";
 static const char vault_moves[] = "a vault is moving to another group";
+
+/* One call of ArchiveRead. */
+struct page {
+    struct kl_call *call;
+    Kluis__V1__ClusterArchiveReadResponse *response;
+    /* The archiver follows changes of keys and groups, and the cluster's release restores them. This
+     * is false during an upgrade from release 0.19. */
+    bool follows_changes;
+    uint32_t root;
+    const char *ended;
+};
 
 /* ---- the end of a chain ---- */
 
-/* Returns why no chain may contain the command, or NULL. A restore cuts the groups at slightly
- * different moments, so a chain must not hold a step that depends on a step of another group. A
- * change of the keyring may also hold the new seal, wrapped by the old one. */
+/* Returns why an archive that does not follow changes must not contain the command, or NULL. */
 static const char *why_command_ends(const Kluis__Log__Command *c)
 {
     switch ((unsigned)c->op_case) {
@@ -71,36 +84,69 @@ static const char *why_command_ends(const Kluis__Log__Command *c)
     }
 }
 
-static enum kl_status check_entry(struct kl_call *call, struct kl_bytes bytes, const char **ended)
+static enum kl_status export_keyring(struct page *p, const Kluis__Store__KeyringRecord *ring)
 {
-    struct kl_entry entry;
-    enum kl_status st = kl_entry_parse(bytes, &entry);
+    Kluis__V1__ClusterArchiveReadResponse *r = p->response;
+    struct kl_bytes packed;
+    enum kl_status st;
 
-    for (uint32_t i = 0; st == KL_OK && *ended == NULL && i < entry.count; i++) {
-        const struct kl_arena_mark mark = kl_arena_mark(call->arena);
-        Kluis__Log__Command *command = NULL;
-        struct kl_bytes packed;
-
-        st = kl_entry_next(&entry, &packed);
-        /* Nearly all commands store a version, and need not be unpacked. */
-        if (st == KL_OK && !kl_command_is(packed, OP(OBJECT_SET))) {
-            st = kl_arena_unpack(call->arena, &kluis__log__command__descriptor, packed, &command);
-            *ended = st == KL_OK ? why_command_ends(command) : NULL;
-            kl_arena_rewind(call->arena, mark);
-        }
+    if (ring == NULL || ring->n_handovers != 0) {
+        p->ended = seal_changed;
+        return KL_OK;
+    }
+    if (r->keyrings == NULL) {
+        r->keyrings = kl_arena_array(p->call->arena, PAGE_KEYRINGS_MAX, sizeof *r->keyrings);
+    }
+    if (r->keyrings == NULL || r->n_keyrings == PAGE_KEYRINGS_MAX) {
+        return KL_NO_MEMORY;
+    }
+    st = kl_arena_pack(p->call->arena, &ring->base, &packed);
+    if (st == KL_OK) {
+        r->keyrings[r->n_keyrings++] = kl_pb_data(packed);
     }
     return st;
 }
 
-static enum kl_status check_entries(struct kl_call *call, struct kl_bytes entries,
-                                    const char **ended)
+static enum kl_status check_command(struct page *p, struct kl_bytes packed)
+{
+    const struct kl_arena_mark mark = kl_arena_mark(p->call->arena);
+    Kluis__Log__Command *command = NULL;
+    enum kl_status st;
+
+    /* Nearly all commands need not be unpacked. */
+    if (p->follows_changes ? !kl_command_is(packed, OP(KEYRING_CHANGE))
+                           : kl_command_is(packed, OP(OBJECT_SET))) {
+        return KL_OK;
+    }
+    st = kl_arena_unpack(p->call->arena, &kluis__log__command__descriptor, packed, &command);
+    if (st != KL_OK) {
+        return st;
+    }
+    if (p->follows_changes) {
+        return export_keyring(p, command->keyring_change->keyring);
+    }
+    p->ended = why_command_ends(command);
+    kl_arena_rewind(p->call->arena, mark);
+    return KL_OK;
+}
+
+static enum kl_status check_entries(struct page *p, struct kl_bytes entries)
 {
     enum kl_status st = KL_OK;
-    struct kl_bytes entry;
+    struct kl_bytes bytes;
     uint64_t index;
 
-    while (st == KL_OK && *ended == NULL && kl_archive_entries_next(&entries, &index, &entry)) {
-        st = check_entry(call, entry, ended);
+    while (st == KL_OK && p->ended == NULL && kl_archive_entries_next(&entries, &index, &bytes)) {
+        struct kl_entry entry;
+        struct kl_bytes command;
+
+        st = kl_entry_parse(bytes, &entry);
+        for (uint32_t i = 0; st == KL_OK && p->ended == NULL && i < entry.count; i++) {
+            st = kl_entry_next(&entry, &command);
+            if (st == KL_OK) {
+                st = check_command(p, command);
+            }
+        }
     }
     return st;
 }
@@ -143,14 +189,17 @@ static enum kl_status seal(struct kl_call *call, const struct kl_archive_segment
     return st;
 }
 
-/* Returns true if this group has issued the mark since it was last restored. */
-static bool open_mark(struct kl_call *call, ProtobufCBinaryData bytes,
+/* Returns true if the mark names this group as it is since it was last restored. The mark is not
+ * authenticated, because a rotation may have destroyed its key. The tail checks its position. */
+static bool take_mark(struct kl_call *call, ProtobufCBinaryData bytes,
                       const uint8_t history[KL_ID_LEN], struct kl_archive_segment *mark)
 {
-    struct kl_buf nothing = KL_BUF(0);
+    size_t len = 0;
 
-    return kl_archive_segment_open(call->keyring, kl_pb_view(bytes), mark, &nothing) == KL_OK &&
+    return kl_archive_segment_peek(kl_pb_view(bytes), mark, &len) == KL_OK &&
            mark->group == kl_group_id(call->group) &&
+           mark->cluster_ms <= call->time_ms + KL_CLOCK_AGREE_MS &&
+           mark->through_ms <= mark->cluster_ms &&
            kl_bytes_eq(kl_bytes_of(mark->history, KL_ID_LEN), kl_bytes_of(history, KL_ID_LEN));
 }
 
@@ -216,35 +265,74 @@ static void report(struct kl_call *call, const struct kl_archive_segment *mark)
     struct kl_archive_segment stored;
 
     kl_archive_report(call, mark,
-                      open_mark(call, req->stored, mark->history, &stored) ? &stored : NULL);
+                      take_mark(call, req->stored, mark->history, &stored) ? &stored : NULL);
 }
 
-/* Answers with the entries after the mark `s`, or sets *ended. */
-static enum kl_status read_on(struct kl_call *call, struct kl_archive_segment *s,
-                              Kluis__V1__ClusterArchiveReadResponse *r, const char **ended)
+/* Adds what an archiver needs to follow the metadata group. */
+static enum kl_status describe_cluster(struct page *p, uint32_t mark_root, bool more)
 {
+    const struct kl_view *view = &p->call->read->view;
+    Kluis__Store__KeyringRecord *ring = NULL;
+    enum kl_status st =
+        kl_backup_active_groups(p->call->arena, view, &p->response->groups, &p->response->n_groups);
+
+    if (st != KL_OK || !more || mark_root == p->root) {
+        return st;
+    }
+    /* The page is encrypted with a key that only a later page introduces. */
+    if (kl_archive_root_reseals(mark_root) != kl_archive_root_reseals(p->root)) {
+        p->ended = seal_changed;
+        return KL_OK;
+    }
+    st = kl_core_keyring(view, p->call->arena, &ring);
+    return st == KL_OK ? export_keyring(p, ring) : st;
+}
+
+static enum kl_status seal_page(struct page *p, struct kl_archive_segment *s,
+                                const struct kl_log_position *end, struct kl_bytes entries)
+{
+    struct kl_call *call = p->call;
+    enum kl_status st = KL_OK;
+
+    s->root = p->root;
+    s->after = s->through;
+    s->through = end->index;
+    s->through_ms = end->time_ms;
+    /* The call's time was taken before the read barrier. */
+    set_times(call, &call->read->view,
+              p->response->more || end->time_ms > call->time_ms ? end->time_ms : call->time_ms, s);
+    if (entries.len != 0) {
+        st = seal(call, s, entries, &p->response->segment);
+    }
+    s->after = s->through;
+    return st == KL_OK ? seal(call, s, kl_bytes_of(NULL, 0), &p->response->mark) : st;
+}
+
+/* Answers with the entries after the mark `s`, or sets p->ended. */
+static enum kl_status read_on(struct page *p, struct kl_archive_segment *s)
+{
+    struct kl_call *call = p->call;
     struct kl_log_position position = {s->through, s->through_ms};
     struct kl_buf entries = KL_BUF(KL_ARCHIVE_ENTRIES_MAX);
     bool more = false;
     enum kl_status st = kl_group_archive_read(call->group, &position, &entries, &more);
 
     if (st == KL_NOT_FOUND) {
-        *ended = "the leader no longer has the next log entries";
+        p->ended = "the leader no longer has the next log entries";
         return KL_OK;
     }
-    st = st == KL_OK ? call->charge(call, 2 * entries.len) : st;
-    st = st == KL_OK ? check_entries(call, kl_buf_bytes(&entries), ended) : st;
-    if (st == KL_OK && *ended == NULL) {
-        s->through = position.index;
-        s->through_ms = position.time_ms;
-        /* The call's time was taken before the read barrier. */
-        set_times(call, &call->read->view,
-                  more || position.time_ms > call->time_ms ? position.time_ms : call->time_ms, s);
-        st = entries.len == 0 ? KL_OK : seal(call, s, kl_buf_bytes(&entries), &r->segment);
-        s->after = s->through;
-        st = st == KL_OK ? seal(call, s, kl_bytes_of(NULL, 0), &r->mark) : st;
-        r->more = more;
+    if (st != KL_OK || (st = call->charge(call, 2 * entries.len)) != KL_OK ||
+        (st = check_entries(p, kl_buf_bytes(&entries))) != KL_OK) {
+        goto out;
     }
+    if (p->ended == NULL && s->group == 0) {
+        st = describe_cluster(p, s->root, more);
+    }
+    if (st == KL_OK && p->ended == NULL) {
+        p->response->more = more;
+        st = seal_page(p, s, &position, kl_buf_bytes(&entries));
+    }
+out:
     kl_buf_wipe(&entries);
     return st;
 }
@@ -252,12 +340,11 @@ static enum kl_status read_on(struct kl_call *call, struct kl_archive_segment *s
 enum kl_status kl_plan_cluster_archive_read(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__ClusterArchiveReadRequest *req = (const void *)call->request;
-    Kluis__V1__ClusterArchiveReadResponse *r = kl_response(call);
+    struct page p = {.call = call, .response = kl_response(call)};
     struct kl_archive_segment mark;
     uint8_t history[KL_ID_LEN];
-    const char *ended = NULL;
-    uint32_t root = 0;
-    enum kl_status st = r == NULL ? KL_NO_MEMORY : check_time(call);
+    uint32_t level = 0;
+    enum kl_status st = p.response == NULL ? KL_NO_MEMORY : check_time(call);
 
     plan->step = KL_STEP_REPLY;
     if (req->mark.len != KL_ARCHIVE_MARK_LEN) {
@@ -268,23 +355,25 @@ enum kl_status kl_plan_cluster_archive_read(struct kl_call *call, struct kl_plan
         return kl_call_field(call, KL_INVALID_ARGUMENT, "consistency",
                              "a stale read cannot prove where the log ends; use a strong read");
     }
-    st = st == KL_OK ? kl_core_cluster_identity(&call->read->view, history) : st;
-    if (st == KL_OK) {
-        st = kl_archive_root(call, &call->read->view, &root);
-    }
-    if (st != KL_OK) {
+    if (st != KL_OK || (st = kl_core_cluster_identity(&call->read->view, history)) != KL_OK ||
+        (st = kl_core_level(&call->read->view, &level)) != KL_OK ||
+        (st = kl_archive_root(call, &call->read->view, &p.root)) != KL_OK) {
         return st;
     }
-    if (!open_mark(call, req->mark, history, &mark)) {
-        ended = "the root key or the identity of the cluster has changed";
-    } else if (mark.root != root) {
-        ended = keys_changed;
+    p.follows_changes = level >= KL_LEVEL_20 && req->destination_id.len != 0;
+    if (!take_mark(call, req->mark, history, &mark)) {
+        p.ended = "the identity of the cluster has changed";
+    } else if (!p.follows_changes && mark.root != p.root) {
+        p.ended = keys_changed;
     } else if (mark.until_ms > call->calendar_ms + KL_CLOCK_AGREE_MS) {
-        ended = "the clocks were set back";
+        p.ended = "the clocks were set back";
     } else {
         report(call, &mark);
-        st = read_on(call, &mark, r, &ended);
+        st = read_on(&p, &mark);
     }
-    r->ended = ended == NULL ? r->ended : (char *)(uintptr_t)ended;
+    if (p.ended != NULL) {
+        kluis__v1__cluster_archive_read_response__init(p.response);
+        p.response->ended = (char *)(uintptr_t)p.ended;
+    }
     return st;
 }

@@ -241,8 +241,11 @@ static enum kl_status begun(struct kl_call *call, enum kl_status status, struct 
         return st == KL_NOT_FOUND ? KL_UNAVAILABLE : st;
     }
     head.index = read.applied;
-    st = kl_group_id(call->group) == 0 ? describe_cluster(call, &read.view, r)
-                                       : kl_backup_check_moves(call, &read.view, head.time_ms);
+    if (kl_group_id(call->group) == 0) {
+        st = describe_cluster(call, &read.view, r);
+    } else if (!req->alone || !is_for_archive(call)) {
+        st = kl_backup_check_moves(call, &read.view, head.time_ms);
+    }
     if (st == KL_OK) {
         st = choose_key(call, &read.view, is_for_archive(call), &head.base_root);
     }

@@ -33,8 +33,8 @@ static enum kl_status append_fence(struct kl_arena *arena, struct kl_bytes fence
     return st;
 }
 
-static enum kl_status list_groups(struct kl_arena *arena, struct kl_bytes fence,
-                                  Kluis__V1__ClusterBackupBeginResponse *r)
+static enum kl_status list_groups(struct kl_arena *arena, struct kl_bytes fence, uint32_t **out,
+                                  size_t *out_n)
 {
     uint16_t ids[KL_GROUPS_MAX];
     const size_t n = kl_backup_fence_groups(fence, ids);
@@ -46,9 +46,24 @@ static enum kl_status list_groups(struct kl_arena *arena, struct kl_bytes fence,
     for (size_t i = 0; i < n; i++) {
         groups[i] = ids[i];
     }
-    r->groups = groups;
-    r->n_groups = n;
+    *out = groups;
+    *out_n = n;
     return KL_OK;
+}
+
+enum kl_status kl_backup_active_groups(struct kl_arena *arena, const struct kl_view *metadata,
+                                       uint32_t **groups, size_t *n)
+{
+    Kluis__Store__TopologyRecord *topology = NULL;
+    uint8_t fence[KL_BACKUP_FENCE_MAX];
+    enum kl_status st = kl_core_topology(metadata, &topology);
+
+    if (st != KL_OK) {
+        return st == KL_NOT_FOUND ? KL_OK : st;
+    }
+    st = list_groups(arena, kl_bytes_of(fence, kl_backup_fence(topology, NULL, fence)), groups, n);
+    kl_pb_wipe_free(&topology->base, &kl_pb_allocator);
+    return st;
 }
 
 static bool is_moving(struct kl_arena *arena, const struct kl_view *pinned,
@@ -94,7 +109,7 @@ enum kl_status kl_backup_add_fence(struct kl_arena *arena, const struct kl_view 
 
         r->moving = is_moving(arena, pinned, topology, moves);
         st = append_fence(arena, fence, level >= KL_LEVEL_18 ? moves->last_epoch : 0, &r->keyring);
-        st = st == KL_OK ? list_groups(arena, fence, r) : st;
+        st = st == KL_OK ? list_groups(arena, fence, &r->groups, &r->n_groups) : st;
     }
     return st;
 }

@@ -22,5 +22,9 @@ KL_MUST_USE enum kl_status kl_backup_check_moves(const struct kl_call *call,
  * KL_UNAVAILABLE, which makes the client repeat it. */
 KL_MUST_USE enum kl_status kl_backup_release_and_retry(struct kl_call *call, ProtobufCBinaryData id,
                                                        struct kl_plan *plan);
+/* Lists the metadata group and the active vault groups, unless the topology is not stored. */
+KL_MUST_USE enum kl_status kl_backup_active_groups(struct kl_arena *arena,
+                                                   const struct kl_view *metadata,
+                                                   uint32_t **groups, size_t *n);
 
 #endif
