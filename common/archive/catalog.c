@@ -5,6 +5,7 @@
 #include "common/names.h"
 #include "common/os/datetime.h"
 
+#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -17,9 +18,12 @@ enum {
     AT_SEAL = AT_START + TIME_LEN + 1,
     AT_CHAIN = AT_SEAL + SEAL_LEN + 1,
     FOLDER_LEN = AT_CHAIN + CHAIN_LEN,
+    NESTED_FOLDERS_MAX = 100,
     AT_UNTIL = 9,
     AT_CLUSTER_TIME = AT_UNTIL + TIME_LEN + 1,
 };
+
+static const uint64_t time_max_ms = UINT64_C(1) << 48; /* Sums of times cannot overflow. */
 
 /* ---- names; a name is valid if writing its parsed parts gives it again ---- */
 
@@ -64,43 +68,65 @@ struct kl_archive_name kl_archive_folder_name(const uint8_t cluster[KL_ID_LEN], 
 struct kl_archive_name kl_archive_file_name(const struct kl_archive_file *file)
 {
     struct kl_archive_name name;
+    char more[104] = "";
 
-    (void)snprintf(name.text, sizeof name.text, "%08llu-%s-%llu-%llu-%llu" KL_ARCHIVE_FILE_ENDING,
-                   (unsigned long long)file->number, compact(file->until_ms).text,
-                   (unsigned long long)file->cluster_ms, (unsigned long long)file->bytes,
-                   (unsigned long long)file->base_bytes);
+    if (file->sum != 0) {
+        (void)snprintf(more, sizeof more,
+                       "-%" PRIu64 "-%" PRIu64 "-%016" PRIx64 "-%016" PRIx64 "-%" PRIu64,
+                       file->from_ms, file->newest_ms, file->base_sum, file->sum, file->attempt);
+    }
+    (void)snprintf(name.text, sizeof name.text,
+                   "%08" PRIu64 "-%.20s-%" PRIu64 "-%" PRIu64 "-%" PRIu64
+                   "%s" KL_ARCHIVE_FILE_ENDING,
+                   file->number, compact(file->until_ms).text, file->cluster_ms, file->bytes,
+                   file->base_bytes, more);
     return name;
 }
 
-/* Parses the first FOLDER_LEN bytes of a name into a zeroed chain. */
-static bool parse_folder(const char *name, struct kl_archive_chain *c)
+bool kl_archive_parse_folder(const char *name, struct kl_archive_chain *chain)
 {
     uint8_t cluster[KL_ID_LEN];
     uint8_t seal[KL_ARCHIVE_SEAL_ID_LEN];
     uint8_t id[KL_ID_LEN] = {0};
 
-    memcpy(c->folder.text, name, FOLDER_LEN);
-    memcpy(c->cluster, name + AT_CLUSTER, KL_ID_HEX_LEN);
-    memcpy(c->seal, name + AT_SEAL, SEAL_LEN);
-    return kl_hex_decode(c->cluster, cluster, sizeof cluster) == KL_OK &&
-           kl_hex_decode(c->seal, seal, sizeof seal) == KL_OK &&
-           kl_hex_decode(c->folder.text + AT_CHAIN, id, CHAIN_LEN / 2) == KL_OK &&
-           parse_time(name + AT_START, &c->start_ms) &&
-           strcmp(kl_archive_folder_name(cluster, c->start_ms, seal, id).text, c->folder.text) == 0;
+    if (strlen(name) < FOLDER_LEN) {
+        return false;
+    }
+    memcpy(chain->folder.text, name, FOLDER_LEN);
+    memcpy(chain->cluster, name + AT_CLUSTER, KL_ID_HEX_LEN);
+    memcpy(chain->seal, name + AT_SEAL, SEAL_LEN);
+    return kl_hex_decode(chain->cluster, cluster, sizeof cluster) == KL_OK &&
+           kl_hex_decode(chain->seal, seal, sizeof seal) == KL_OK &&
+           kl_hex_decode(chain->folder.text + AT_CHAIN, id, CHAIN_LEN / 2) == KL_OK &&
+           parse_time(name + AT_START, &chain->start_ms) &&
+           strcmp(kl_archive_folder_name(cluster, chain->start_ms, seal, id).text,
+                  chain->folder.text) == 0;
 }
 
-static bool parse_file(const char *name, struct kl_archive_file *file)
+/* Returns the number after the dash at *at, and advances *at; or returns 0. */
+static uint64_t next_field(char **at, int radix)
 {
-    char *end = NULL;
+    return **at == '-' ? strtoull(*at + 1, at, radix) : 0;
+}
+
+bool kl_archive_parse_file(const char *name, struct kl_archive_file *file)
+{
+    char *at = NULL;
 
     if (strlen(name) <= AT_CLUSTER_TIME || !parse_time(name + AT_UNTIL, &file->until_ms)) {
         return false;
     }
     file->number = strtoull(name, NULL, 10);
-    file->cluster_ms = strtoull(name + AT_CLUSTER_TIME, &end, 10);
-    file->bytes = *end == '-' ? strtoull(end + 1, &end, 10) : 0;
-    file->base_bytes = *end == '-' ? strtoull(end + 1, NULL, 10) : 0;
-    return file->number != 0 && strcmp(kl_archive_file_name(file).text, name) == 0;
+    file->cluster_ms = strtoull(name + AT_CLUSTER_TIME, &at, 10);
+    file->bytes = next_field(&at, 10);
+    file->base_bytes = next_field(&at, 10);
+    file->from_ms = next_field(&at, 10);
+    file->newest_ms = next_field(&at, 10);
+    file->base_sum = next_field(&at, 16);
+    file->sum = next_field(&at, 16);
+    file->attempt = next_field(&at, 10);
+    return file->number != 0 && file->cluster_ms <= time_max_ms && file->from_ms <= time_max_ms &&
+           file->newest_ms <= time_max_ms && strcmp(kl_archive_file_name(file).text, name) == 0;
 }
 
 /* ---- the listing ---- */
@@ -153,11 +179,10 @@ void kl_archive_catalog_add(void *catalog, const char *name, uint64_t bytes)
     struct kl_archive_chain parsed = {.files = NULL};
     struct kl_archive_file file = {.found_bytes = bytes};
     struct kl_archive_chain *chain;
-    const bool in_chain =
-        strlen(name) > FOLDER_LEN && name[FOLDER_LEN] == '/' && parse_folder(name, &parsed);
+    const bool in_chain = kl_archive_parse_folder(name, &parsed) && name[FOLDER_LEN] == '/';
     const bool is_base = in_chain && strcmp(name + FOLDER_LEN + 1, KL_ARCHIVE_BASE_NAME) == 0;
 
-    if (!in_chain || (!is_base && !parse_file(name + FOLDER_LEN + 1, &file))) {
+    if (!in_chain || (!is_base && !kl_archive_parse_file(name + FOLDER_LEN + 1, &file))) {
         if (all->foreign_n++ == 0) {
             (void)kl_explain(&all->foreign,
                              "files that are no part of an archive are ignored, such as %s", name);
@@ -172,10 +197,26 @@ void kl_archive_catalog_add(void *catalog, const char *name, uint64_t bytes)
     }
 }
 
-static int by_folder(const void *a, const void *b)
+static int compare(uint64_t a, uint64_t b)
 {
-    return strcmp(((const struct kl_archive_chain *)a)->folder.text,
-                  ((const struct kl_archive_chain *)b)->folder.text);
+    return (a > b) - (a < b);
+}
+
+static int by_age(const void *a, const void *b)
+{
+    const struct kl_archive_chain *x = a;
+    const struct kl_archive_chain *y = b;
+    const int orders[] = {compare(x->cluster_end_ms, y->cluster_end_ms),
+                          strcmp(x->cluster, y->cluster),
+                          compare(x->files_n == 0 ? 0 : x->files[0].cluster_ms,
+                                  y->files_n == 0 ? 0 : y->files[0].cluster_ms)};
+
+    for (size_t i = 0; i < sizeof orders / sizeof orders[0]; i++) {
+        if (orders[i] != 0) {
+            return orders[i];
+        }
+    }
+    return strcmp(x->folder.text, y->folder.text);
 }
 
 static int by_number(const void *a, const void *b)
@@ -183,9 +224,8 @@ static int by_number(const void *a, const void *b)
     const struct kl_archive_file *x = a;
     const struct kl_archive_file *y = b;
 
-    return x->number != y->number
-               ? (x->number > y->number) - (x->number < y->number)
-               : (x->cluster_ms > y->cluster_ms) - (x->cluster_ms < y->cluster_ms);
+    return x->number != y->number ? compare(x->number, y->number)
+                                  : compare(x->cluster_ms, y->cluster_ms);
 }
 
 static uint64_t next_number(const struct kl_archive_chain *c)
@@ -218,10 +258,41 @@ static bool is_usable(const struct kl_archive_chain *c, const struct kl_archive_
            next->found_bytes == next->bytes;
 }
 
+/* Derives the times that the names of release 0.19 lack. A chain that ended at once is like a cluster
+ * backup, which has the time of its first group. */
+static void complete_old_names(struct kl_archive_chain *c)
+{
+    for (size_t i = 0; i < c->files_n; i++) {
+        struct kl_archive_file *f = &c->files[i];
+
+        if (f->sum == 0) {
+            f->newest_ms = f->until_ms;
+            f->from_ms =
+                i + 1 == c->files_n && f->until_ms < c->start_ms ? f->until_ms : c->start_ms;
+        }
+    }
+}
+
+static void note_cluster_ends(struct kl_archive_catalog *catalog)
+{
+    uint64_t end_ms = 0;
+
+    for (size_t i = 0; i < catalog->n; i++) {
+        struct kl_archive_chain *c = &catalog->chains[i];
+
+        if (i == 0 || strcmp(c->cluster, c[-1].cluster) != 0) {
+            const struct kl_archive_chain *newest = kl_archive_newest(catalog, c->cluster);
+
+            end_ms = newest == NULL ? 0 : newest->files[newest->files_n - 1].newest_ms;
+        }
+        c->cluster_end_ms = end_ms;
+    }
+}
+
 void kl_archive_catalog_sort(struct kl_archive_catalog *catalog)
 {
-    if (catalog->n != 0) {
-        qsort(catalog->chains, catalog->n, sizeof *catalog->chains, by_folder);
+    if (catalog->n == 0) {
+        return;
     }
     for (size_t i = 0; i < catalog->n; i++) {
         struct kl_archive_chain *c = &catalog->chains[i];
@@ -230,10 +301,38 @@ void kl_archive_catalog_sort(struct kl_archive_catalog *catalog)
             qsort(c->files, c->files_n, sizeof *c->files, by_number);
         }
         drop_interrupted_uploads(c);
+        complete_old_names(c);
         while (c->usable_n < c->files_n && is_usable(c, &c->files[c->usable_n])) {
             c->usable_n++;
         }
     }
+    /* The first sort brings the chains of each cluster together. */
+    qsort(catalog->chains, catalog->n, sizeof *catalog->chains, by_age);
+    note_cluster_ends(catalog);
+    qsort(catalog->chains, catalog->n, sizeof *catalog->chains, by_age);
+}
+
+struct folder_listing {
+    struct kl_archive_catalog *catalog;
+    const char *folder;
+};
+
+static void add_in_folder(void *arg, const char *name, uint64_t bytes)
+{
+    const struct folder_listing *l = arg;
+    char path[3 * KL_ARCHIVE_NAME_LEN];
+
+    (void)snprintf(path, sizeof path, "%s/%s", l->folder, name);
+    kl_archive_catalog_add(l->catalog, path, bytes);
+}
+
+bool kl_archive_catalog_add_chain(struct kl_archive_catalog *catalog, const char *destination,
+                                  const char *folder, struct kl_why *why)
+{
+    struct folder_listing listing = {catalog, folder};
+
+    return kl_destination_list_folder(destination, folder, add_in_folder, &listing, why) &&
+           (!catalog->no_memory || kl_explain(why, "out of memory"));
 }
 
 bool kl_archive_catalog_read(const char *destination, struct kl_archive_catalog *out,
@@ -248,6 +347,55 @@ bool kl_archive_catalog_read(const char *destination, struct kl_archive_catalog 
     return !out->no_memory || kl_explain(why, "out of memory");
 }
 
+struct nesting {
+    const char *destination;
+    const struct kl_archive_catalog *catalog;
+    unsigned folders_n;
+    bool found;
+    struct kl_why *why;
+};
+
+static void look_for_cluster(void *arg, const char *name, uint64_t bytes)
+{
+    struct nesting *n = arg;
+
+    (void)bytes;
+    if (strncmp(name, KL_ARCHIVE_CLUSTER_PREFIX, AT_CLUSTER) != 0 || strlen(name) != AT_START) {
+        return;
+    }
+    n->found = n->found || n->catalog->n == 0;
+    for (size_t i = 0; i < n->catalog->n; i++) {
+        n->found = n->found || strncmp(name, n->catalog->chains[i].folder.text, AT_START) == 0;
+    }
+}
+
+static void look_into(void *arg, const char *name, uint64_t bytes)
+{
+    struct nesting *n = arg;
+    struct kl_why ignored; /* A folder such as lost+found cannot be read. */
+
+    (void)bytes;
+    if (n->found || name[0] == '\0' || name[strlen(name) - 1] != '/' ||
+        ++n->folders_n > NESTED_FOLDERS_MAX) {
+        return;
+    }
+    if (kl_destination_list_folder(n->destination, name, look_for_cluster, n, &ignored) &&
+        n->found) {
+        (void)kl_explain(n->why,
+                         "%s holds another copy of the archive in its subfolder %s, which may be "
+                         "newer; give that folder, or move it away",
+                         n->destination, name);
+    }
+}
+
+bool kl_archive_is_not_nested(const char *destination, const struct kl_archive_catalog *catalog,
+                              struct kl_why *why)
+{
+    struct nesting n = {.destination = destination, .catalog = catalog, .why = why};
+
+    return kl_destination_list_folder(destination, "", look_into, &n, why) && !n.found;
+}
+
 void kl_archive_catalog_done(struct kl_archive_catalog *catalog)
 {
     for (size_t i = 0; i < catalog->n; i++) {
@@ -259,20 +407,6 @@ void kl_archive_catalog_done(struct kl_archive_catalog *catalog)
 
 /* ---- questions ---- */
 
-/* Returns the latest times of the first n files. Two archivers can number one chain differently. */
-static struct kl_archive_file latest(const struct kl_archive_chain *c, size_t n)
-{
-    struct kl_archive_file most = {.number = 0};
-
-    for (size_t i = 0; i < n; i++) {
-        const struct kl_archive_file *f = &c->files[i];
-
-        most.until_ms = f->until_ms > most.until_ms ? f->until_ms : most.until_ms;
-        most.cluster_ms = f->cluster_ms > most.cluster_ms ? f->cluster_ms : most.cluster_ms;
-    }
-    return most;
-}
-
 const struct kl_archive_chain *kl_archive_newest(const struct kl_archive_catalog *catalog,
                                                  const char *cluster)
 {
@@ -281,23 +415,17 @@ const struct kl_archive_chain *kl_archive_newest(const struct kl_archive_catalog
 
     for (size_t i = 0; i < catalog->n; i++) {
         const struct kl_archive_chain *c = &catalog->chains[i];
-        const uint64_t ms = strcmp(c->cluster, cluster) == 0 ? latest(c, c->files_n).cluster_ms : 0;
+        const size_t n = strcmp(c->cluster, cluster) == 0 ? c->files_n : 0;
 
-        if (ms >= newest_ms) {
-            newest = c;
-            newest_ms = ms;
+        /* Two archivers can number one chain differently, so the last file need not be the latest. */
+        for (size_t k = 0; k < n; k++) {
+            if (c->files[k].cluster_ms >= newest_ms) {
+                newest = c;
+                newest_ms = c->files[k].cluster_ms;
+            }
         }
     }
     return newest;
-}
-
-struct kl_archive_period kl_archive_period_of(const struct kl_archive_chain *chain)
-{
-    const uint64_t until_ms = latest(chain, chain->usable_n).until_ms;
-
-    /* A chain that ended at once is like a cluster backup, which has the time of its first group. */
-    return (struct kl_archive_period){chain->start_ms < until_ms ? chain->start_ms : until_ms,
-                                      until_ms};
 }
 
 static bool explain_size(const struct kl_archive_chain *c, const char *name, uint64_t found,
@@ -335,22 +463,4 @@ bool kl_archive_ends_cleanly(const struct kl_archive_chain *chain, struct kl_why
     return chain->incomplete.number == 0 ||
            kl_explain(why, "%s/%s is truncated or still being uploaded, and is ignored",
                       chain->folder.text, kl_archive_file_name(&chain->incomplete).text);
-}
-
-bool kl_archive_has_expired(const struct kl_archive_catalog *catalog,
-                            const struct kl_archive_chain *chain, uint64_t calendar_limit_ms,
-                            uint64_t cluster_limit_ms)
-{
-    const struct kl_archive_file end = latest(chain, chain->files_n);
-
-    if (end.until_ms >= calendar_limit_ms || end.cluster_ms >= cluster_limit_ms) {
-        return false;
-    }
-    for (const struct kl_archive_chain *c = chain + 1; c < catalog->chains + catalog->n; c++) {
-        if (strcmp(c->cluster, chain->cluster) == 0 && c->start_ms <= calendar_limit_ms &&
-            c->usable_n == c->files_n && latest(c, c->files_n).cluster_ms > end.cluster_ms) {
-            return true;
-        }
-    }
-    return false;
 }

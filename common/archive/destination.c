@@ -9,10 +9,12 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <poll.h>
 #include <signal.h>
 #include <spawn.h>
 #include <stdarg.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
@@ -22,7 +24,7 @@
 #define PART_ENDING   ".part"
 #define WORDS(...)    ((const char *const[]){__VA_ARGS__, NULL})
 
-enum { RCLONE_NO_DIRECTORY = 3, RCLONE_WORDS_MAX = 24, CHAIN_DEPTH = 2 };
+enum { RCLONE_NO_DIRECTORY = 3, RCLONE_WORDS_MAX = 24, CHAIN_DEPTH = 2, CHILD_POLL_MS = 10 };
 
 struct path {
     char text[PATH_MAX];
@@ -75,8 +77,8 @@ static struct path path_of(const char *destination, const char *folder, const ch
 
     (void)snprintf(path.text, sizeof path.text, "%.1024s%s%.1024s%s%.1024s",
                    destination + (remote ? strlen(REMOTE_PREFIX) : 0),
-                   closed || folder[0] == '\0' ? "" : "/", folder, name[0] == '\0' ? "" : "/",
-                   name);
+                   closed || (folder[0] == '\0' && name[0] == '\0') ? "" : "/", folder,
+                   folder[0] == '\0' || name[0] == '\0' ? "" : "/", name);
     return path;
 }
 
@@ -104,17 +106,31 @@ bool kl_destination_check(const char *destination, struct kl_why *why)
 
 /* ---- rclone ---- */
 
+static thread_local const atomic_bool *cancelled;
+
+void kl_destination_cancel_on(const atomic_bool *flag)
+{
+    cancelled = flag;
+}
+
 /* Returns the environment without the settings of kluis, which may hold its credentials. */
 static char **environment(void)
 {
+    /* rclone 1.60 would check each upload with a request that needs GetObjectVersion on AWS. Older
+     * versions lack the option, and ignore the variable. */
+    static char no_head[] = "RCLONE_S3_NO_HEAD=true";
     size_t n = 0;
     char **copy;
 
     while (environ[n] != NULL) {
         n++;
     }
-    copy = (char **)kl_calloc(n + 1, sizeof *copy);
-    for (size_t i = 0, kept = 0; copy != NULL && i < n; i++) {
+    copy = (char **)kl_calloc(n + 2, sizeof *copy);
+    if (copy == NULL) {
+        return NULL;
+    }
+    copy[0] = no_head;
+    for (size_t i = 0, kept = 1; i < n; i++) {
         if (!starts_with(environ[i], "KLUIS_")) {
             copy[kept++] = environ[i];
         }
@@ -170,9 +186,27 @@ static void quote_errors(int fd, const char *command, struct kl_why *why)
     (void)kl_explain(why, "rclone %s: %s", command, n > 0 ? start : "it ended without a message");
 }
 
+/* Waits for a child, and kills it if the thread's flag is set. Returns 0 or an errno. */
+static int await_child(pid_t pid, int *status)
+{
+    pid_t ended;
+
+    while ((ended = waitpid(pid, status, cancelled == NULL ? 0 : WNOHANG)) != pid) {
+        if (ended < 0 && errno != EINTR) {
+            return errno;
+        }
+        if (cancelled != NULL && atomic_load(cancelled)) {
+            (void)kill(pid, SIGKILL);
+        }
+        (void)poll(NULL, 0, CHILD_POLL_MS);
+    }
+    return 0;
+}
+
 /* Runs rclone, and returns its exit code, or -1. */
 static int rclone(const char *const words[], int in, int out, struct kl_why *why)
 {
+    const char *version_at = getenv("RCLONE_S3_VERSION_AT");
     /* With the defaults, rclone would hide a dead remote for most of an hour. */
     const char *argv[RCLONE_WORDS_MAX] = {
         "rclone",        "--ask-password=false",  "--contimeout=10s",
@@ -186,12 +220,17 @@ static int rclone(const char *const words[], int in, int out, struct kl_why *why
     while (argv[n] != NULL) {
         n++;
     }
+    /* Before 1.60, rclone would ignore the variable and read the present state. */
+    if (version_at != NULL && version_at[0] != '\0') {
+        argv[n++] = "--s3-version-at";
+        argv[n++] = version_at;
+    }
     for (size_t i = 0; words[i] != NULL; i++) {
         argv[n++] = words[i];
     }
     error = spawn((char *const *)(uintptr_t)argv, streams, &pid);
-    while (error == 0 && waitpid(pid, &status, 0) < 0) {
-        error = errno == EINTR ? 0 : errno;
+    if (error == 0) {
+        error = await_child(pid, &status);
     }
     if (error != 0) {
         (void)kl_explain(why, "cannot run rclone: %s%s", strerror(error),
@@ -199,45 +238,58 @@ static int rclone(const char *const words[], int in, int out, struct kl_why *why
     } else if (status != 0) {
         quote_errors(streams[2], words[0], why);
     }
+    if (error == 0 && status != 0 && strstr(why->text, "unknown flag: --s3-version-at") != NULL) {
+        (void)kl_explain(why, "RCLONE_S3_VERSION_AT needs rclone 1.60 or later");
+    }
     if (streams[2] >= 0) {
         (void)close(streams[2]);
     }
     return error == 0 && WIFEXITED(status) ? WEXITSTATUS(status) : -1;
 }
 
-/* Runs rclone and opens its output, which is empty if the remote lacks the directory. */
-static bool rclone_output(const char *const words[], int *fd, struct kl_why *why)
+/* Makes rclone ask for the file that its input names. Given the file's path, it would list the whole
+ * folder. */
+#define ONE_FILE "--files-from-raw=-", "--no-traverse"
+
+/* Runs rclone with a short input, and opens its output, which is empty if the remote lacks the
+ * directory. */
+static bool rclone_output(const char *const words[], const char *input, int *fd, struct kl_why *why)
 {
-    int code;
+    const int in = memfd_create("rclone-input", MFD_CLOEXEC);
+    int code = -1;
 
     *fd = kl_os_temporary_file();
-    if (*fd < 0) {
-        return failed(why, kl_os_temporary_dir());
+    if (*fd < 0 || in < 0 || pwrite(in, input, strlen(input), 0) != (ssize_t)strlen(input)) {
+        (void)failed(why, kl_os_temporary_dir());
+    } else {
+        code = rclone(words, in, *fd, why);
     }
-    code = rclone(words, -1, *fd, why);
-    if (code != 0 && (code != RCLONE_NO_DIRECTORY || lseek(*fd, 0, SEEK_END) != 0)) {
+    if (in >= 0) {
+        (void)close(in);
+    }
+    if (code == 0 || (code == RCLONE_NO_DIRECTORY && lseek(*fd, 0, SEEK_END) == 0)) {
+        (void)lseek(*fd, 0, SEEK_SET);
+        return true;
+    }
+    if (*fd >= 0) {
         (void)close(*fd);
-        return false;
     }
-    (void)lseek(*fd, 0, SEEK_SET);
-    return true;
+    return false;
 }
 
 /* ---- listing ---- */
 
-static bool list_remote(const char *destination, kl_destination_fn fn, void *arg,
-                        struct kl_why *why)
+#define LIST "lsf", "--format=sp", "--separator=;"
+
+static bool list_remote(const char *const words[], const char *input, kl_destination_fn fn,
+                        void *arg, struct kl_why *why)
 {
-    static const char only_clusters[] = "--include=/" KL_ARCHIVE_CLUSTER_PREFIX "*/**";
-    const struct path root = path_of(destination, "", "");
     char line[PATH_MAX];
     FILE *lines;
     bool ok;
     int fd = -1;
 
-    if (!rclone_output(WORDS("lsf", "--recursive", "--files-only", "--format=sp", "--separator=;",
-                             only_clusters, "--", root.text),
-                       &fd, why)) {
+    if (!rclone_output(words, input, &fd, why)) {
         return false;
     }
     lines = fdopen(fd, "r");
@@ -262,33 +314,33 @@ static const struct dirent *next_entry(DIR *dir)
     return readdir(dir);
 }
 
-/* NOLINTNEXTLINE(misc-no-recursion): the depth is at most CHAIN_DEPTH. */
-static bool list_folder(const char *destination, const char *folder, unsigned depth,
-                        kl_destination_fn fn, void *arg, struct kl_why *why)
+bool kl_destination_list_folder(const char *destination, const char *folder, kl_destination_fn fn,
+                                void *arg, struct kl_why *why)
 {
     const struct path path = path_of(destination, folder, "");
-    DIR *dir = opendir(path.text);
     const struct dirent *entry;
     bool ok = true;
+    DIR *dir;
 
+    if (kl_destination_is_remote(destination)) {
+        return list_remote(WORDS(LIST, "--", path.text), "", fn, arg, why);
+    }
+    dir = opendir(path.text);
     if (dir == NULL) {
-        return (depth != 0 && errno == ENOENT) || failed(why, path.text);
+        return (folder[0] != '\0' && errno == ENOENT) || failed(why, path.text);
     }
     while (ok && (entry = next_entry(dir)) != NULL) {
-        char name[(CHAIN_DEPTH + 1) * (NAME_MAX + 1)];
+        char name[NAME_MAX + 2];
         struct stat info;
 
-        if (entry->d_name[0] == '.' ||
-            (depth == 0 && !starts_with(entry->d_name, KL_ARCHIVE_CLUSTER_PREFIX))) {
+        if (entry->d_name[0] == '.') {
             continue;
         }
-        (void)snprintf(name, sizeof name, "%.511s%s%s", folder, depth == 0 ? "" : "/",
-                       entry->d_name);
         if (fstatat(dirfd(dir), entry->d_name, &info, 0) != 0) {
             ok = errno == ENOENT || failed(why, path.text);
-        } else if (S_ISDIR(info.st_mode) && depth < CHAIN_DEPTH) {
-            ok = list_folder(destination, name, depth + 1, fn, arg, why);
-        } else if (S_ISREG(info.st_mode) && depth != 0) {
+        } else if (S_ISDIR(info.st_mode) || S_ISREG(info.st_mode)) {
+            (void)snprintf(name, sizeof name, "%s%s", entry->d_name,
+                           S_ISDIR(info.st_mode) ? "/" : "");
             fn(arg, name, (uint64_t)info.st_size);
         }
     }
@@ -297,11 +349,75 @@ static bool list_folder(const char *destination, const char *folder, unsigned de
     return ok;
 }
 
+/* One folder of a directory that is listed with its subfolders. */
+struct walk {
+    const char *destination, *folder;
+    unsigned depth;
+    kl_destination_fn fn;
+    void *arg;
+    struct kl_why *why;
+    bool ok;
+};
+
+static void walk_entry(void *arg, const char *entry, uint64_t bytes)
+{
+    struct walk *w = arg;
+    struct walk inner = *w;
+    char name[(CHAIN_DEPTH + 1) * (NAME_MAX + 2)];
+
+    if (!w->ok || (w->depth == 0 && !starts_with(entry, KL_ARCHIVE_CLUSTER_PREFIX))) {
+        return;
+    }
+    (void)snprintf(name, sizeof name, "%.512s%.257s", w->folder, entry);
+    inner.folder = name;
+    inner.depth++;
+    if (ends_with(entry, "/") && w->depth < CHAIN_DEPTH) {
+        w->ok = kl_destination_list_folder(w->destination, name, walk_entry, &inner, w->why) &&
+                inner.ok;
+    } else if (!ends_with(entry, "/") && w->depth != 0) {
+        w->fn(w->arg, name, bytes);
+    }
+}
+
 bool kl_destination_list(const char *destination, kl_destination_fn fn, void *arg,
                          struct kl_why *why)
 {
-    return kl_destination_is_remote(destination) ? list_remote(destination, fn, arg, why)
-                                                 : list_folder(destination, "", 0, fn, arg, why);
+    static const char only_clusters[] = "--include=/" KL_ARCHIVE_CLUSTER_PREFIX "*/**";
+    const struct path root = path_of(destination, "", "");
+    struct walk top = {destination, "", 0, fn, arg, why, true};
+
+    if (kl_destination_is_remote(destination)) {
+        return list_remote(
+            WORDS(LIST, "--recursive", "--files-only", only_clusters, "--", root.text), "", fn, arg,
+            why);
+    }
+    return kl_destination_list_folder(destination, "", walk_entry, &top, why) && top.ok;
+}
+
+static void take_size(void *size, const char *name, uint64_t bytes)
+{
+    (void)name;
+    *(int64_t *)size = (int64_t)bytes;
+}
+
+bool kl_destination_size(const char *destination, const char *folder, const char *name,
+                         int64_t *bytes, struct kl_why *why)
+{
+    const struct path path = path_of(destination, folder, name);
+    struct stat info;
+
+    *bytes = -1;
+    if (kl_destination_is_remote(destination)) {
+        const struct path parent = path_of(destination, folder, "");
+
+        return list_remote(WORDS(LIST, "--files-only", ONE_FILE, "--", parent.text), name,
+                           take_size, bytes, why);
+    }
+    if (stat(path.text, &info) != 0) {
+        return errno == ENOENT || errno == ENOTDIR || failed(why, path.text);
+    }
+    *bytes = info.st_size;
+    return true;
 }
 
 /* ---- writing ---- */
@@ -320,41 +436,51 @@ static bool make_chain_folder(const char *destination, const char *folder)
            make_folder(path_of(destination, folder, "").text);
 }
 
-bool kl_destination_put(const char *destination, const char *folder, const char *name, int fd,
-                        struct kl_why *why)
+static bool copy_in(int from, const char *part, const char *path, struct kl_why *why)
+{
+    const int to = open(part, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC, 0600);
+    bool ok = to >= 0 && kl_os_copy(from, to);
+
+    /* Some shares rename only closed files. */
+    ok = (to < 0 || close(to) == 0) && ok;
+    ok = (ok && rename(part, path) == 0 && kl_os_sync_parent(path)) || failed(why, path);
+    if (!ok) {
+        (void)unlink(part);
+    }
+    return ok;
+}
+
+bool kl_destination_put(const char *destination, const char *folder, const char *name,
+                        const char *source, struct kl_why *why)
 {
     const struct path path = path_of(destination, folder, name);
     char hidden[KL_ARCHIVE_NAME_LEN + 8];
-    struct path part;
     bool ok;
-    int to;
+    int from;
 
-    (void)lseek(fd, 0, SEEK_SET);
     if (kl_destination_is_remote(destination)) {
-        return rclone(WORDS("rcat", "--", path.text), fd, -1, why) == 0;
+        /* The names carry our own checksums. An account with only SFTP could not compute any. */
+        return rclone(WORDS("copyto", "--retries=1", "--no-check-dest", "--ignore-checksum", "--",
+                            source, path.text),
+                      -1, -1, why) == 0;
     }
     if (strcmp(name, KL_ARCHIVE_BASE_NAME) == 0 && !make_chain_folder(destination, folder)) {
         return failed(why, path.text);
     }
+    from = open(source, O_RDONLY | O_CLOEXEC);
+    if (from < 0) {
+        return failed(why, source);
+    }
     (void)snprintf(hidden, sizeof hidden, ".%s" PART_ENDING, name);
-    part = path_of(destination, folder, hidden);
-    to = open(part.text, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC, 0600);
-    if (to < 0) {
-        return failed(why, path.text);
-    }
-    ok =
-        (kl_os_copy(fd, to) && rename(part.text, path.text) == 0 && kl_os_sync_parent(path.text)) ||
-        failed(why, path.text);
-    (void)close(to);
-    if (!ok) {
-        (void)unlink(part.text);
-    }
+    ok = copy_in(from, path_of(destination, folder, hidden).text, path.text, why);
+    (void)close(from);
     return ok;
 }
 
 bool kl_destination_remove(const char *destination, const char *folder, struct kl_why *why)
 {
     static const char only_segments[] = "--include=/*" KL_ARCHIVE_FILE_ENDING;
+    static const char leftovers[] = "--include=/*.partial"; /* Of rclone's interrupted uploads. */
     static const char only_base[] = "--include=/" KL_ARCHIVE_BASE_NAME;
     const struct path path = path_of(destination, folder, "");
     const struct dirent *entry;
@@ -363,7 +489,7 @@ bool kl_destination_remove(const char *destination, const char *folder, struct k
     DIR *dir;
 
     if (kl_destination_is_remote(destination)) {
-        ok = rclone(WORDS("delete", only_segments, "--", path.text), -1, -1, why) == 0 &&
+        ok = rclone(WORDS("delete", only_segments, leftovers, "--", path.text), -1, -1, why) == 0 &&
              rclone(WORDS("delete", only_base, "--", path.text), -1, -1, why) == 0;
         (void)rclone(WORDS("rmdir", "--", path.text), -1, -1, &ignored);
         return ok;
@@ -393,7 +519,9 @@ bool kl_destination_get(const char *destination, const char *folder, const char 
     const struct path path = path_of(destination, folder, name);
 
     if (kl_destination_is_remote(destination)) {
-        return rclone_output(WORDS("cat", "--", path.text), fd, why);
+        const struct path parent = path_of(destination, folder, "");
+
+        return rclone_output(WORDS("cat", ONE_FILE, "--", parent.text), name, fd, why);
     }
     *fd = open(path.text, O_RDONLY | O_CLOEXEC);
     return *fd >= 0 || failed(why, path.text);

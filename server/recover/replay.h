@@ -1,13 +1,11 @@
 /*
- * Turns a chain of an archive into the cluster backup that could have been made at a given time.
- * Each group's base is loaded into a temporary store, and the real state machine applies the entries
- * at their original indexes. One group is open at a time, so memory does not grow with the cluster.
+ * Gives one group the state that it had at a given time. Its base is loaded into a temporary store, and
+ * the real state machine applies the entries at their original indexes.
  */
 #ifndef KL_RECOVER_REPLAY_H
 #define KL_RECOVER_REPLAY_H
 
 #include "server/recover/chain_check.h"
-#include "server/recover/scratch_cluster.h"
 
 struct kl_replayed_group {
     uint16_t id;
@@ -17,14 +15,14 @@ struct kl_replayed_group {
 
 struct kl_replay {
     const struct kl_checked_chain *chain;
-    uint64_t to_ms; /* The calendar time of the cut, or UINT64_MAX to apply every entry. */
+    struct kl_archive_run run;
+    uint64_t to_ms;          /* The calendar time of the cut, or UINT64_MAX to apply every entry. */
+    struct kl_bytes returns; /* The result of kl_moves_find_returns(), or empty. */
     struct kl_scratch_cluster *into;
     void (*replayed)(const struct kl_replayed_group *group); /* May be NULL. */
 };
 
-/* Reads all of `base`, which afterwards yields the groups of the result. Returns KL_BLOB_* if the
- * base is invalid, and KL_UNIMPLEMENTED for entries of a later release. */
-KL_MUST_USE enum kl_status kl_replay(const struct kl_replay *replay, struct kl_restore_file *base,
-                                     struct kl_why *why);
+/* Returns KL_BLOB_* if the base is invalid, and KL_UNIMPLEMENTED for entries of a later release. */
+KL_MUST_USE enum kl_status kl_replay(const struct kl_replay *replay, struct kl_why *why);
 
 #endif

@@ -1,31 +1,22 @@
 /* Chooses the chain and the time that a restore from an archive uses; see restore_archive.h. */
 #include "server/recover/restore_archive.h"
 
+#include "common/alloc.h"
 #include "common/names.h"
 #include "common/os/datetime.h"
-#include "common/os/os.h"
-#include "server/recover/replay.h"
-
-#include <errno.h>
-#include <fcntl.h>
-#include <limits.h>
-#include <signal.h>
-#include <stdlib.h>
-#include <sys/stat.h>
-#include <sys/wait.h>
-#include <unistd.h>
+#include "server/recover/replay_cluster.h"
 
 #define NEWEST UINT64_MAX
 
-enum { LAGGING_MS = 15000 }; /* A group that ends this long before another needs a decision. */
+enum { HOUR_MS = 3600000, DAY_MS = 24 * HOUR_MS };
 
 struct search {
     const struct kl_restore_source *source;
-    uint64_t to_ms;
-    struct kl_archive_catalog catalog;
+    uint64_t to_ms; /* The time that the operator has asked for. */
+    struct kl_open_archive archive;
     const char *cluster;
-    struct kl_checked_chain chain;
-    struct kl_scratch_cluster *state;
+    const struct kl_archive_chain *listed; /* The chosen chain. */
+    struct kl_cluster_replay replay;
     struct kl_why why;
 };
 
@@ -33,19 +24,20 @@ struct search {
 
 static void show(const struct kl_archive_catalog *catalog)
 {
+    struct kl_archive_period period;
     struct kl_why why;
 
     for (size_t i = 0; i < catalog->n; i++) {
         const struct kl_archive_chain *c = &catalog->chains[i];
-        const struct kl_archive_period period = kl_archive_period_of(c);
 
         if (i == 0 || strcmp(c->cluster, c[-1].cluster) != 0) {
             (void)printf("found cluster %s\n", c->cluster);
         }
-        if (c->usable_n != 0) {
+        for (size_t at = 0; kl_archive_next_period(c, &at, &period);) {
             (void)printf("  %s to %s, seal %s\n", kl_exact_time(period.from_ms).text,
                          kl_exact_time(period.until_ms).text, c->seal);
-        } else if (c->files_n == 0) {
+        }
+        if (c->files_n == 0) {
             (void)printf("  %s has no segments, and may be incomplete\n", c->folder.text);
         }
         if (!kl_archive_is_intact(c, &why) || !kl_archive_ends_cleanly(c, &why)) {
@@ -60,43 +52,59 @@ static void show(const struct kl_archive_catalog *catalog)
 
 static bool choose_cluster(struct search *s)
 {
+    const struct kl_archive_catalog *catalog = &s->archive.catalog;
     const char *wanted = s->source->cluster;
+    const struct kl_archive_chain *newest = NULL;
+    bool several = false;
 
-    for (size_t i = 0; i < s->catalog.n; i++) {
-        const struct kl_archive_chain *c = &s->catalog.chains[i];
-
-        if (c->files_n == 0 || (wanted != NULL && strcmp(wanted, c->cluster) != 0)) {
+    for (const struct kl_archive_chain *c = catalog->chains; c != catalog->chains + catalog->n;
+         c++) {
+        if (c->files_n == 0) {
             continue;
         }
-        if (s->cluster != NULL && strcmp(s->cluster, c->cluster) != 0) {
-            return kl_explain(&s->why,
-                              "the archive holds several clusters, as it does after a "
-                              "restore or a recovery; choose one with %s ID",
-                              s->source->cluster_option);
+        several = several || (newest != NULL && strcmp(newest->cluster, c->cluster) != 0);
+        newest = c;
+        s->listed = wanted != NULL && strcmp(wanted, c->folder.text) == 0 ? c : s->listed;
+        if (wanted == NULL || strcmp(wanted, c->cluster) == 0 || s->listed == c) {
+            s->cluster = c->cluster;
         }
-        s->cluster = c->cluster;
     }
-    return s->cluster != NULL ||
-           (wanted != NULL
-                ? kl_explain(&s->why, "the archive has no complete chain of cluster %s", wanted)
-                : kl_explain(&s->why,
-                             "%s holds no complete chain; give the destination of kluis "
-                             "archive run, or the file of a cluster backup",
-                             s->source->from));
+    if (newest == NULL) {
+        return kl_explain(
+            &s->why,
+            "%s holds no complete chain; give the destination of kluis archive run, or "
+            "the file of a cluster backup",
+            s->source->from);
+    }
+    if (s->cluster == NULL) {
+        return kl_explain(&s->why, "the archive has no complete chain of cluster %s", wanted);
+    }
+    if (strcmp(s->cluster, newest->cluster) != 0) {
+        (void)printf("cluster %s is newer than the chosen one, and reaches %s\n", newest->cluster,
+                     kl_exact_time(newest->cluster_end_ms).text);
+    }
+    return wanted != NULL || !several ||
+           kl_explain(
+               &s->why,
+               "the archive holds several clusters, as it does after a restore or a recovery; "
+               "choose one with %s ID; the newest is %s",
+               s->source->cluster_option, newest->cluster);
 }
 
 /* Returns the last time up to limit_ms in the other chains that do not need the seal `other_than`. */
 static uint64_t last_time(const struct search *s, uint64_t limit_ms, const char *other_than)
 {
+    const struct kl_archive_catalog *catalog = &s->archive.catalog;
     uint64_t last_ms = 0;
 
-    for (size_t i = 0; i < s->catalog.n; i++) {
-        const struct kl_archive_chain *c = &s->catalog.chains[i];
-        const struct kl_archive_period period = kl_archive_period_of(c);
-        const uint64_t ms = period.until_ms < limit_ms ? period.until_ms : limit_ms;
+    for (const struct kl_archive_chain *c = catalog->chains; c != catalog->chains + catalog->n;
+         c++) {
+        const uint64_t ms = kl_archive_last_time(c, limit_ms);
+        const struct kl_archive_chain *rival = NULL;
 
-        if (c != s->chain.listed && strcmp(c->cluster, s->cluster) == 0 &&
-            strcmp(c->seal, other_than) != 0 && period.from_ms <= limit_ms && ms > last_ms) {
+        if (ms > last_ms && c != s->listed && strcmp(c->cluster, s->cluster) == 0 &&
+            strcmp(c->seal, other_than) != 0 &&
+            kl_archive_chain_for(catalog, s->cluster, ms, &rival) != NULL) {
             last_ms = ms;
         }
     }
@@ -124,45 +132,174 @@ static void suggest_time(struct search *s, uint64_t reached_ms, uint64_t limit_m
     }
 }
 
-/* Of several chains that cover the time, the last needs the shortest replay. */
 static bool choose_chain(struct search *s)
 {
-    s->chain.listed = s->to_ms == NEWEST ? kl_archive_newest(&s->catalog, s->cluster) : NULL;
-    for (size_t i = 0; i < s->catalog.n; i++) {
-        const struct kl_archive_chain *c = &s->catalog.chains[i];
-        const struct kl_archive_period period = kl_archive_period_of(c);
+    const struct kl_archive_catalog *catalog = &s->archive.catalog;
+    const struct kl_archive_chain *rival = NULL;
 
-        if (strcmp(c->cluster, s->cluster) == 0 && period.from_ms <= s->to_ms &&
-            s->to_ms <= period.until_ms) {
-            s->chain.listed = c;
-        }
+    if (s->to_ms == NEWEST) {
+        s->listed = s->listed != NULL ? s->listed : kl_archive_newest(catalog, s->cluster);
+        return true;
     }
-    if (s->chain.listed == NULL) {
+    if (s->listed == NULL) {
+        s->listed = kl_archive_chain_for(catalog, s->cluster, s->to_ms, &rival);
+    }
+    if (rival != NULL) {
+        return kl_explain(&s->why,
+                          "--to: %s is ambiguous, because the clocks were set back to %s after it; "
+                          "choose the earlier state with %s %s, or the later one with %s %s",
+                          kl_exact_time(s->to_ms).text, kl_exact_time(rival->start_ms).text,
+                          s->source->cluster_option, s->listed->folder.text,
+                          s->source->cluster_option, rival->folder.text);
+    }
+    if (s->listed == NULL || kl_archive_files_for_metadata(s->listed, s->to_ms) == 0) {
         (void)kl_explain(&s->why, "--to: no period of the archive contains %s",
                          kl_exact_time(s->to_ms).text);
+        s->listed = NULL;
         suggest_time(s, 0, s->to_ms, "");
+        return false;
     }
-    return s->chain.listed != NULL;
+    return true;
 }
 
-/* Returns false if the newest common time would give up much that other groups have. */
-static bool groups_end_together(struct search *s)
-{
-    const struct kl_checked_group *groups = s->chain.groups;
-    unsigned first = 0;
-    unsigned last = 0;
+/* ---- checking ---- */
 
-    for (unsigned id = 1; id < KL_GROUPS_MAX; id++) {
-        first = groups[id].base != 0 && groups[id].until_ms < groups[first].until_ms ? id : first;
-        last = groups[id].until_ms > groups[last].until_ms ? id : last;
+/* Explains what remains after the chosen chain has failed beyond `files_n` of its files. */
+static enum kl_status chain_failed(struct search *s, enum kl_status st, size_t files_n)
+{
+    struct kl_archive_chain intact = *s->listed;
+    const uint64_t before_ms = s->listed->start_ms - 1;
+
+    intact.usable_n = files_n;
+    if (st == KL_CRYPTO) {
+        (void)kl_explain(&s->why, "%s; this period needs the seal %s", s->why.text, intact.seal);
+        suggest_time(s, 0, before_ms, intact.seal);
+    } else if (st >= KL_BLOB_MALFORMED && st <= KL_BLOB_KIND) {
+        suggest_time(s, kl_archive_last_time(&intact, s->to_ms), before_ms, "");
     }
-    return groups[last].until_ms - groups[first].until_ms < LAGGING_MS ||
-           kl_explain(
-               &s->why,
-               "group %u lags: other groups were archived until %s; give --to %s for the last "
-               "moment that all groups share, or --newest-per-group for the newest state of each",
-               first, kl_exact_time(groups[last].until_ms).text,
-               kl_exact_time(s->chain.until_ms).text);
+    return st;
+}
+
+/* Obtains the seal, and opens the keys of the chosen chain with it. */
+static enum kl_status unlock(struct search *s, const struct kl_config *config,
+                             struct kl_restore_file **out)
+{
+    const char *folder = s->listed->folder.text;
+    char name[KL_ARCHIVE_NAME_LEN + sizeof KL_ARCHIVE_BASE_NAME];
+    int fd = -1;
+    enum kl_status st = kl_open_archive_chain(&s->archive, s->listed, &s->replay.chain, &s->why);
+
+    if (st != KL_OK) {
+        return st;
+    }
+    if (!kl_destination_get(s->replay.chain->directory, folder, KL_ARCHIVE_BASE_NAME, &fd,
+                            &s->why)) {
+        return KL_IO;
+    }
+    (void)snprintf(name, sizeof name, "%s/" KL_ARCHIVE_BASE_NAME, folder);
+    st = kl_restore_file_adopt(fd, name, config, out, s->why.text, sizeof s->why.text);
+    s->archive.keys.seal = st == KL_OK ? kl_restore_file_seal(*out) : NULL;
+    return st;
+}
+
+/* Checks the files of the chosen chain that s->replay.to_ms needs. */
+static enum kl_status check_chain(struct search *s)
+{
+    const uint64_t to_ms = s->replay.to_ms;
+    const size_t files_n = kl_archive_files_for(s->listed, to_ms);
+    enum kl_status st = kl_open_archive_chain(&s->archive, s->listed, &s->replay.chain, &s->why);
+
+    if (st != KL_OK) {
+        return chain_failed(s, st, 0);
+    }
+    st = kl_check_archive_chain(s->replay.chain, files_n != 0 ? files_n : SIZE_MAX, &s->why);
+    /* Files after the time can only add groups that fall short without them. */
+    if (st != KL_OK && st != KL_IO && files_n == 0 && to_ms != NEWEST &&
+        s->replay.chain->files_n >= kl_archive_files_for_metadata(s->listed, to_ms)) {
+        (void)printf("%s\n", s->why.text);
+        return KL_OK;
+    }
+    return st == KL_OK ? st : chain_failed(s, st, s->replay.chain->files_n);
+}
+
+static uint64_t end_of(const struct search *s, size_t group)
+{
+    return s->replay.groups[group].run.until_ms;
+}
+
+/* Moves the cut to the newest time that all groups share, unless that would give up much. */
+static enum kl_status choose_shared_time(struct search *s)
+{
+    const struct kl_archive_chain *newest = s->listed;
+    struct kl_archive_catalog candidates = s->archive.catalog;
+    struct kl_archive_shared shared;
+    uint16_t first = 0;
+    uint16_t last = 0;
+
+    for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
+        const bool active = s->replay.chain->active_last[id];
+        const enum kl_status st = active ? kl_cluster_replay_find(&s->replay, id, &s->why) : KL_OK;
+
+        if (st != KL_OK) {
+            return st;
+        }
+        first = active && end_of(s, id) < end_of(s, first) ? id : first;
+        last = active && end_of(s, id) > end_of(s, last) ? id : last;
+    }
+    if (s->source->cluster != NULL && strcmp(s->source->cluster, newest->folder.text) == 0) {
+        candidates.n = (size_t)(newest - candidates.chains) + 1;
+    }
+    shared = kl_archive_newest_shared(&candidates, s->cluster);
+    if (shared.chain != NULL && strcmp(shared.chain->seal, newest->seal) == 0 &&
+        end_of(s, last) < shared.until_ms + KL_ARCHIVE_LAGGING_MS &&
+        (int64_t)newest->files[newest->files_n - 1].cluster_ms <
+            shared.cluster_ms + KL_ARCHIVE_LAGGING_MS) {
+        s->listed = shared.chain;
+        s->replay.to_ms = shared.until_ms;
+        return check_chain(s);
+    }
+    (void)kl_explain(
+        &s->why,
+        "group %u lags: other groups were archived until %s; give --newest-per-group for "
+        "the newest state of each",
+        (unsigned)first, kl_exact_time(end_of(s, last)).text);
+    if (shared.chain != NULL) {
+        (void)kl_explain(&s->why, "%s, or --to %s for the last moment that all groups share",
+                         s->why.text, kl_exact_time(shared.until_ms).text);
+    }
+    return KL_INVALID_ARGUMENT;
+}
+
+/* Names each group that ends before the time. Returns false if the operator has not allowed any. */
+static bool accept_short_groups(struct search *s, uint64_t time_ms)
+{
+    size_t short_n = 0;
+
+    for (size_t id = 0; id < KL_GROUPS_MAX; id++) {
+        if (!s->replay.into->groups[id].active || end_of(s, id) >= time_ms) {
+            continue;
+        }
+        short_n++;
+        if (s->replay.groups[id].chain == NULL) {
+            (void)printf("group %zu is not in the archive by then, so its vaults are left out\n",
+                         id);
+        } else {
+            (void)printf("group %zu falls short: its vaults are as of %s\n", id,
+                         kl_exact_time(end_of(s, id)).text);
+        }
+    }
+    (void)fflush(stdout);
+    if (short_n == 0 || s->source->newest_per_group) {
+        return true;
+    }
+    (void)kl_explain(
+        &s->why,
+        "%zu of the groups cannot be restored to %s; add --newest-per-group to take them "
+        "as they were last archived",
+        short_n, kl_exact_time(time_ms).text);
+    s->listed = NULL;
+    suggest_time(s, 0, time_ms, "");
+    return false;
 }
 
 /* ---- replaying ---- */
@@ -178,129 +315,176 @@ static void show_digest(const struct kl_replayed_group *group)
     (void)fflush(stdout);
 }
 
-static enum kl_status open_base(struct search *s, const struct kl_config *config,
-                                struct kl_restore_file **out)
+static void show_reached(const struct search *s)
 {
-    const char *folder = s->chain.listed->folder.text;
-    const bool remote = kl_destination_is_remote(s->source->from);
-    char name[KL_ARCHIVE_NAME_LEN + sizeof KL_ARCHIVE_BASE_NAME];
-    int fd = -1;
+    const uint64_t now_ms = kl_real_clock.wall_ms(kl_real_clock.ctx);
+    uint64_t reached_ms = s->replay.to_ms;
+    bool falls_short = false;
 
-    if (s->chain.listed->usable_n == 0 && !kl_archive_is_intact(s->chain.listed, &s->why)) {
-        return KL_BLOB_TRUNCATED;
-    }
-    s->chain.directory = remote ? s->state->dir.path : s->source->from;
-    if ((remote &&
-         !kl_destination_download(s->source->from, folder, s->state->dir.path, &s->why)) ||
-        !kl_destination_get(s->chain.directory, folder, KL_ARCHIVE_BASE_NAME, &fd, &s->why)) {
-        return KL_IO;
-    }
-    (void)snprintf(name, sizeof name, "%s/" KL_ARCHIVE_BASE_NAME, folder);
-    return kl_restore_file_adopt(fd, name, config, out, s->why.text, sizeof s->why.text);
-}
-
-/* Explains what remains after the chosen chain has failed beyond reached_ms, or wholly with 0. */
-static enum kl_status chain_failed(struct search *s, enum kl_status st, uint64_t reached_ms)
-{
-    const struct kl_archive_chain *c = s->chain.listed;
-    const uint64_t before_ms =
-        (c->usable_n == 0 ? c->start_ms : kl_archive_period_of(c).from_ms) - 1;
-
-    if (st == KL_CRYPTO) {
-        (void)kl_explain(&s->why, "%s; this period needs the seal %s", s->why.text, c->seal);
-        suggest_time(s, 0, before_ms, c->seal);
-    } else if (st >= KL_BLOB_MALFORMED && st <= KL_BLOB_KIND) {
-        suggest_time(s, reached_ms > before_ms ? reached_ms : 0, before_ms, "");
-    }
-    return st;
-}
-
-static enum kl_status replay_chain(struct search *s, struct kl_restore_file *base)
-{
-    struct kl_replay replay = {.chain = &s->chain,
-                               .to_ms = s->to_ms,
-                               .into = s->state,
-                               .replayed = s->source->show_digests ? show_digest : NULL};
-    enum kl_status st;
-
-    s->chain.ring = kl_restore_file_keyring(base);
-    st = kl_check_archive_chain(&s->chain, s->to_ms, &s->why);
-    if (st != KL_OK) {
-        return chain_failed(s, st, s->chain.until_ms);
-    }
-    if (s->to_ms == NEWEST && !s->source->newest_per_group) {
-        if (!groups_end_together(s)) {
-            return KL_INVALID_ARGUMENT;
+    for (size_t id = 0; id < KL_GROUPS_MAX; id++) {
+        if (s->replay.into->groups[id].present && end_of(s, id) < reached_ms) {
+            reached_ms = end_of(s, id);
         }
-        replay.to_ms = s->chain.until_ms;
+        falls_short =
+            falls_short || (s->replay.into->groups[id].active && end_of(s, id) < s->to_ms);
     }
-    st = kl_replay(&replay, base, &s->why);
+    if (s->to_ms != NEWEST) {
+        (void)printf("reached %s%s\n", kl_exact_time(s->to_ms).text,
+                     falls_short ? " in the other groups" : "");
+        return;
+    }
+    (void)printf("reached %s%s\n", kl_exact_time(reached_ms).text,
+                 s->replay.to_ms == NEWEST ? " or later in each group" : "");
+    if (now_ms >= end_of(s, 0) + 2 * HOUR_MS) {
+        const uint64_t age_ms = now_ms - end_of(s, 0);
+        const bool in_days = age_ms >= 2 * DAY_MS;
+
+        (void)printf("this archive ends %llu %s ago; check that it is the newest copy\n",
+                     (unsigned long long)(age_ms / (in_days ? DAY_MS : HOUR_MS)),
+                     in_days ? "days" : "hours");
+    }
+}
+
+static enum kl_status replay_chosen(struct search *s)
+{
+    struct kl_buf notes = KL_BUF(SIZE_MAX);
+    enum kl_status st = check_chain(s);
+
+    if (st == KL_OK && s->to_ms == NEWEST && !s->source->newest_per_group) {
+        st = choose_shared_time(s);
+    }
+    if (st != KL_OK) {
+        return st;
+    }
+    st = kl_cluster_replay_begin(&s->replay, &s->why);
     if (st != KL_OK) {
         return chain_failed(s, st, 0);
     }
-    (void)printf("reached %s%s\n",
-                 kl_exact_time(replay.to_ms == NEWEST ? s->chain.until_ms : replay.to_ms).text,
-                 replay.to_ms == NEWEST ? " or later in each group" : "");
+    if (!accept_short_groups(s, s->replay.to_ms == NEWEST ? end_of(s, 0) - KL_ARCHIVE_LAGGING_MS
+                                                          : s->replay.to_ms)) {
+        return KL_INVALID_ARGUMENT;
+    }
+    st = kl_cluster_replay_finish(&s->replay, &notes, &s->why);
+    if (st == KL_OK) {
+        (void)printf("%.*s", (int)notes.len, notes.len == 0 ? "" : (const char *)notes.ptr);
+        show_reached(s);
+    }
+    kl_buf_wipe(&notes);
+    return st == KL_OK ? st : chain_failed(s, st, 0);
+}
+
+/* ---- the later history ---- */
+
+/* Replays as much of a chain as is intact. */
+static enum kl_status replay_later(struct search *s, const struct kl_archive_chain *listed,
+                                   struct kl_later_history *later)
+{
+    struct kl_cluster_replay *r = &s->replay;
+    struct kl_buf notes = KL_BUF(SIZE_MAX);
+    enum kl_status st = kl_open_archive_chain(&s->archive, listed, &r->chain, &s->why);
+
+    if (st != KL_OK) {
+        return st;
+    }
+    st = kl_check_archive_chain(r->chain, SIZE_MAX, &s->why);
+    if (r->chain->files_n == 0 || st == KL_IO || st == KL_NO_MEMORY) {
+        return st;
+    }
+    if (st != KL_OK && later->unread.text[0] == '\0') {
+        later->unread = s->why;
+    }
+    r->to_ms = NEWEST;
+    r->replayed = NULL;
+    r->into = kl_scratch_new(&s->why);
+    st = r->into == NULL ? KL_IO : kl_cluster_replay_begin(r, &s->why);
+    if (st == KL_OK) {
+        st = kl_cluster_replay_finish(r, &notes, &s->why);
+    }
+    kl_buf_wipe(&notes);
+    if (st != KL_OK) {
+        kl_scratch_free(r->into);
+        return st;
+    }
+    later->state = r->into;
+    later->until_ms = end_of(s, 0);
     return KL_OK;
 }
 
-static enum kl_status replay_into(struct search *s, const struct kl_config *config,
-                                  struct kl_restore_file **file, struct kl_scratch_cluster **state)
+/* Tries the chains from the newest to the chosen one. A failure of this machine ends the restore. */
+static enum kl_status read_later(struct search *s, struct kl_later_history *later)
+{
+    const struct kl_archive_chain *chains = s->archive.catalog.chains;
+
+    for (size_t i = s->archive.catalog.n;
+         later->state == NULL && i-- > (size_t)(s->listed - chains);) {
+        enum kl_status st = KL_CRYPTO;
+
+        if (strcmp(chains[i].cluster, s->cluster) != 0) {
+            continue;
+        }
+        if (strcmp(chains[i].seal, s->listed->seal) == 0) {
+            st = replay_later(s, &chains[i], later);
+        } else {
+            later->seal_replaced = true;
+            (void)kl_explain(&s->why, "from %s on, the archive needs the later seal %s",
+                             kl_exact_time(chains[i].start_ms).text, chains[i].seal);
+        }
+        if (st == KL_IO || st == KL_NO_SPACE || st == KL_NO_MEMORY) {
+            return st;
+        }
+        if (st != KL_OK) {
+            later->unread = s->why;
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_status restore(struct search *s, const struct kl_config *config,
+                              struct kl_restored_state *out)
 {
     enum kl_status st;
 
-    *state = s->state = kl_scratch_new(&s->why);
-    if (s->state == NULL) {
+    if (s->source->to != NULL && !kl_datetime_parse_ms(s->source->to, &s->to_ms)) {
+        (void)kl_explain(&s->why,
+                         "--to must be a time with a zone, such as 2026-01-02T14:05:00Z or "
+                         "2026-01-02T15:05:00.250+01:00");
+        return KL_INVALID_ARGUMENT;
+    }
+    if (!kl_archive_catalog_read(s->source->from, &s->archive.catalog, &s->why)) {
         return KL_IO;
     }
-    st = open_base(s, config, file);
-    return st == KL_OK ? replay_chain(s, *file) : chain_failed(s, st, 0);
-}
-
-static void read_later(struct search *s, const struct kl_config *config,
-                       struct kl_later_history *later)
-{
-    const struct kl_restore_source newest = {.from = s->source->from, .newest_per_group = true};
-    struct search rest = {
-        .source = &newest, .to_ms = NEWEST, .catalog = s->catalog, .cluster = s->cluster};
-    struct kl_restore_file *file = NULL;
-
-    rest.chain.listed = kl_archive_newest(&s->catalog, s->cluster);
-    later->seal_replaced = strcmp(rest.chain.listed->seal, s->chain.listed->seal) != 0;
-    if (replay_into(&rest, config, &file, &later->state) != KL_OK) {
-        kl_scratch_free(later->state);
-        later->state = NULL;
-        later->unread = rest.why;
+    show(&s->archive.catalog);
+    if (!kl_archive_is_not_nested(s->source->from, &s->archive.catalog, &s->why) ||
+        !choose_cluster(s) || !choose_chain(s)) {
+        return KL_INVALID_ARGUMENT;
     }
-    later->until_ms = rest.chain.until_ms;
-    kl_restore_file_close(file);
+    s->replay.archive = &s->archive;
+    s->replay.to_ms = s->to_ms;
+    s->replay.replayed = s->source->show_digests ? show_digest : NULL;
+    s->replay.into = out->state = kl_scratch_new(&s->why);
+    if (out->state == NULL) {
+        return KL_IO;
+    }
+    st = unlock(s, config, &out->file);
+    if (st != KL_OK) {
+        return chain_failed(s, st, 0);
+    }
+    st = replay_chosen(s);
+    return st == KL_OK && s->to_ms != NEWEST ? read_later(s, &out->later) : st;
 }
 
 enum kl_status kl_restore_archive(const struct kl_restore_source *source,
                                   const struct kl_config *config, struct kl_restored_state *out,
                                   struct kl_why *why)
 {
-    struct search s = {.source = source, .to_ms = NEWEST};
-    enum kl_status st = KL_INVALID_ARGUMENT;
+    struct search s = {.source = source, .to_ms = NEWEST, .archive.from = source->from};
+    const enum kl_status st = restore(&s, config, out);
 
-    if (source->to != NULL && source->newest_per_group) {
-        (void)kl_explain(&s.why, "give either --to or --newest-per-group");
-    } else if (source->to != NULL && !kl_datetime_parse_ms(source->to, &s.to_ms)) {
-        (void)kl_explain(&s.why, "--to must be a time with a zone, such as 2026-01-02T14:05:00Z or "
-                                 "2026-01-02T15:05:00.250+01:00");
-    } else if (!kl_archive_catalog_read(source->from, &s.catalog, &s.why)) {
-        st = KL_IO;
-    } else {
-        show(&s.catalog);
-        if (choose_cluster(&s) && choose_chain(&s)) {
-            st = replay_into(&s, config, &out->file, &out->state);
-        }
+    (void)fflush(stdout);
+    if (st != KL_OK) {
+        *why = s.why;
     }
-    if (st == KL_OK && source->to != NULL) {
-        read_later(&s, config, &out->later);
-    }
-    *why = s.why;
-    kl_archive_catalog_done(&s.catalog);
+    kl_open_archive_done(&s.archive);
     return st;
 }
 

@@ -20,8 +20,8 @@ struct kl_restore_file {
     FILE *f;
     long groups_at; /* The offset of the first group. */
     struct kl_seal *seal;
-    struct kl_keyring *ring;
-    uint8_t id[KL_ID_LEN]; /* The backup's id; valid once `any` is set by the first group. */
+    struct kl_keyring *ring; /* It is borrowed if there is no seal. */
+    uint8_t id[KL_ID_LEN];   /* The backup's id; valid once `any` is set by the first group. */
     bool any, of_shares;
     Kluis__Archive__ClusterHead *head;
     /* State of the group that is being read. */
@@ -42,14 +42,11 @@ static enum kl_status say(const struct kl_restore_file *f, enum kl_status st, ch
 }
 
 /* Reads exactly n bytes. Returns KL_NOT_FOUND if the file is already at its end. */
-static enum kl_status take(struct kl_restore_file *f, void *to, size_t n)
+static enum kl_status take(FILE *f, void *to, size_t n)
 {
-    const size_t got = fread(to, 1, n, f->f);
+    const size_t got = fread(to, 1, n, f);
 
-    return got == n            ? KL_OK
-           : ferror(f->f) != 0 ? KL_IO
-           : got == 0          ? KL_NOT_FOUND
-                               : KL_BLOB_TRUNCATED;
+    return got == n ? KL_OK : ferror(f) != 0 ? KL_IO : got == 0 ? KL_NOT_FOUND : KL_BLOB_TRUNCATED;
 }
 
 /* ---- the file header ---- */
@@ -85,38 +82,49 @@ static enum kl_status open_ring(struct kl_restore_file *f, const struct kl_confi
     return st == KL_OK ? st : say(f, st == KL_CORRUPT ? KL_BLOB_TAMPERED : st, err, err_len);
 }
 
-static enum kl_status begin(struct kl_restore_file *f, const struct kl_config *config, char *err,
-                            size_t err_len)
+enum kl_status kl_restore_file_header(FILE *f, struct kl_buf *packed)
 {
     uint8_t head[KL_ARCHIVE_KEYRING];
-    struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
     uint8_t *p = NULL;
     enum kl_status st = take(f, head, sizeof head);
 
-    if (st == KL_OK && memcmp(head, KL_ARCHIVE_CLUSTER, strlen(KL_ARCHIVE_CLUSTER)) != 0) {
-        if (memcmp(head, KL_ARCHIVE_MAGIC, strlen(KL_ARCHIVE_MAGIC)) == 0) {
-            (void)snprintf(err, err_len,
-                           "%s: this is a backup of one vault, not of a cluster; restore it with "
-                           "kluis vault restore",
-                           f->path);
-            return KL_BLOB_MALFORMED;
-        }
-        st = KL_BLOB_MALFORMED;
+    if (st != KL_OK) {
+        return st == KL_NOT_FOUND ? KL_BLOB_MALFORMED : st;
     }
-    if (st == KL_OK && kl_get_be32(head + 8) != KL_ARCHIVE_FORMAT) {
-        st = KL_BLOB_FORMAT;
+    if (memcmp(head, KL_ARCHIVE_CLUSTER, strlen(KL_ARCHIVE_CLUSTER)) != 0) {
+        return memcmp(head, KL_ARCHIVE_MAGIC, strlen(KL_ARCHIVE_MAGIC)) == 0 ? KL_BLOB_KIND
+                                                                             : KL_BLOB_MALFORMED;
     }
-    st = st == KL_NOT_FOUND ? KL_BLOB_MALFORMED : st;
-    st = st == KL_OK ? kl_buf_grow(&packed, kl_get_be32(head + 12), &p) : st;
-    st = st == KL_OK && packed.len != 0 ? take(f, p, packed.len) : st;
-    st = st == KL_NOT_FOUND ? KL_BLOB_TRUNCATED : st == KL_TOO_LARGE ? KL_BLOB_MALFORMED : st;
+    if (kl_get_be32(head + 8) != KL_ARCHIVE_FORMAT) {
+        return KL_BLOB_FORMAT;
+    }
+    st = kl_buf_grow(packed, kl_get_be32(head + 12), &p);
+    if (st == KL_OK && packed->len != 0) {
+        st = take(f, p, packed->len);
+    }
+    return st == KL_NOT_FOUND ? KL_BLOB_TRUNCATED : st == KL_TOO_LARGE ? KL_BLOB_MALFORMED : st;
+}
+
+static enum kl_status begin(struct kl_restore_file *f, const struct kl_config *config, char *err,
+                            size_t err_len)
+{
+    struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
+    enum kl_status st = kl_restore_file_header(f->f, &packed);
+
+    if (st == KL_BLOB_KIND) {
+        (void)snprintf(err, err_len,
+                       "%s: this is a backup of one vault, not of a cluster; restore it with "
+                       "kluis vault restore",
+                       f->path);
+        return KL_BLOB_MALFORMED;
+    }
     if (st == KL_OK) {
         f->head = kluis__archive__cluster_head__unpack(&kl_pb_allocator, packed.len, packed.ptr);
         st = f->head == NULL ? KL_BLOB_MALFORMED : KL_OK;
     }
     st = st == KL_OK ? open_ring(f, config, kl_buf_bytes(&packed), err, err_len)
                      : say(f, st, err, err_len);
-    f->groups_at = (long)(sizeof head + packed.len);
+    f->groups_at = (long)(KL_ARCHIVE_KEYRING + packed.len);
     kl_buf_wipe(&packed);
     return st;
 }
@@ -133,23 +141,34 @@ enum kl_status kl_restore_file_open(const char *path, const struct kl_config *co
     return kl_restore_file_adopt(fd, path, config, out, err, err_len);
 }
 
-enum kl_status kl_restore_file_adopt(int fd, const char *name, const struct kl_config *config,
-                                     struct kl_restore_file **out, char *err, size_t err_len)
+struct kl_restore_file *kl_restore_file_of_groups(int fd, const char *name, struct kl_keyring *ring)
 {
     struct kl_restore_file *f = kl_calloc(1, sizeof *f);
     FILE *stream = f == NULL ? NULL : fdopen(fd, "r");
-    enum kl_status st;
 
     if (stream == NULL) {
         (void)close(fd);
         kl_free(f);
-        (void)snprintf(err, err_len, "out of memory");
-        return KL_NO_MEMORY;
+        return NULL;
     }
     (void)snprintf(f->path, sizeof f->path, "%s", name);
     f->part = KL_BUF(KL_ARCHIVE_PART_MAX);
     f->plain = KL_BUF(KL_ARCHIVE_PLAIN_MAX);
     f->f = stream;
+    f->ring = ring;
+    return f;
+}
+
+enum kl_status kl_restore_file_adopt(int fd, const char *name, const struct kl_config *config,
+                                     struct kl_restore_file **out, char *err, size_t err_len)
+{
+    struct kl_restore_file *f = kl_restore_file_of_groups(fd, name, NULL);
+    enum kl_status st;
+
+    if (f == NULL) {
+        (void)snprintf(err, err_len, "out of memory");
+        return KL_NO_MEMORY;
+    }
     st = begin(f, config, err, err_len);
     if (st != KL_OK) {
         kl_restore_file_close(f);
@@ -170,7 +189,7 @@ void kl_restore_file_close(struct kl_restore_file *f)
     kl_pb_wipe_free((ProtobufCMessage *)f->record, &kl_pb_allocator);
     kl_pb_wipe_free((ProtobufCMessage *)f->head, &kl_pb_allocator);
     kl_archive_free(f->archive);
-    kl_keyring_free(f->ring);
+    kl_keyring_free(f->seal == NULL ? NULL : f->ring);
     kl_seal_free(f->seal);
     kl_buf_wipe(&f->part);
     kl_buf_wipe(&f->plain);
@@ -246,7 +265,7 @@ enum kl_status kl_restore_file_group(struct kl_restore_file *f, uint16_t *group,
 {
     uint8_t bytes[KL_ARCHIVE_HEAD_LEN];
     uint64_t id = 0;
-    enum kl_status st = take(f, bytes, sizeof bytes);
+    enum kl_status st = take(f->f, bytes, sizeof bytes);
 
     kl_archive_free(f->archive);
     f->archive = NULL;
@@ -281,7 +300,7 @@ static enum kl_status next_part(struct kl_restore_file *f)
     uint8_t head[KL_ARCHIVE_PART_HEAD];
     uint8_t *p = NULL;
     size_t len = 0;
-    enum kl_status st = take(f, head, sizeof head);
+    enum kl_status st = take(f->f, head, sizeof head);
 
     if (st == KL_OK) {
         len = kl_archive_part_len(head);
@@ -291,7 +310,7 @@ static enum kl_status next_part(struct kl_restore_file *f)
     st = st == KL_OK ? kl_buf_grow(&f->part, len, &p) : st;
     if (st == KL_OK) {
         memcpy(p, head, sizeof head);
-        st = take(f, p + sizeof head, len - sizeof head);
+        st = take(f->f, p + sizeof head, len - sizeof head);
     }
     f->at = 0;
     st = st == KL_NOT_FOUND ? KL_BLOB_TRUNCATED : st;

@@ -19,6 +19,13 @@ KL_MUST_USE enum kl_status kl_restore_file_adopt(int fd, const char *name,
                                                  const struct kl_config *config,
                                                  struct kl_restore_file **out, char *err,
                                                  size_t err_len);
+/* Takes over a descriptor that stands at the start of a group, to read groups with a borrowed ring.
+ * Returns NULL without memory. */
+struct kl_restore_file *kl_restore_file_of_groups(int fd, const char *name,
+                                                  struct kl_keyring *ring);
+/* Reads only the header of a cluster backup, and appends its keyring and fence to the empty *packed.
+ * Returns KL_BLOB_KIND for the backup of a vault. */
+KL_MUST_USE enum kl_status kl_restore_file_header(FILE *f, struct kl_buf *packed);
 void kl_restore_file_close(struct kl_restore_file *f); /* f may be NULL. */
 /* Returns the fence of the header (server/core/backup_fence.h), borrowed from f. It is empty if the
  * cluster did not store its topology. */

@@ -16,6 +16,7 @@
 struct kl_scratch_cluster {
     struct kl_scratch_group {
         bool present;
+        bool active; /* The metadata group had the group, although the archive may lack it. */
         struct kl_archive_head head; /* It has the calendar time of the group's state. */
         struct kl_kv_view store;     /* store.kv is NULL while the store is closed. */
     } groups[KL_GROUPS_MAX];

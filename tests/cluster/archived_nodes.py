@@ -1,5 +1,6 @@
 """Adds an archiver, and restores from its archive, to the cluster of three nodes."""
 import datetime
+import hashlib
 import json
 import os
 import re
@@ -8,6 +9,8 @@ import subprocess
 from pathlib import Path
 
 from three_nodes import PATIENCE_S, Cluster, until
+
+NAME_FIELDS = "number until cluster bytes base_bytes from newest base_sum sum attempt".split()
 
 
 def seconds(text):
@@ -18,8 +21,19 @@ def stamp(moment):
     return datetime.datetime.fromtimestamp(moment, datetime.timezone.utc).isoformat(timespec="milliseconds")
 
 
+def checksum(data):
+    return f"{int.from_bytes(hashlib.sha256(data).digest()[:8]) | 1:016x}"
+
+
+def replace_file(file, data, **fields):
+    """Changes a numbered file together with its name, so that only its contents can reveal that."""
+    name = dict(zip(NAME_FIELDS, file.stem.split("-")), bytes=len(data), sum=checksum(data), **fields)
+    file.unlink()
+    file.with_name("-".join(map(str, name.values())) + file.suffix).write_bytes(data)
+
+
 def await_stored_regions():
-    """A new cluster stores its regions after a moment, which ends a chain."""
+    """A new cluster stores its regions after a moment, which ends a chain of release 0.19."""
     until("the cluster to store its regions", lambda: any(Path().glob("**/data*/cluster")))
 
 
@@ -85,9 +99,16 @@ class Archived(Cluster):
         self.archiver.kill()
         self.archiver.wait()
 
+    def lose_spool(self):
+        """Gives the stopped archiver a new machine."""
+        for spool in Path("tmp").glob("kluis-archive-*"):
+            shutil.rmtree(spool)
+
+    def rows(self):
+        return json.loads(self.attempt(f"archive list --from {self.destination} -o json").stdout or "[]")
+
     def periods(self):
-        listed = json.loads(self.attempt(f"archive list --from {self.destination} -o json").stdout or "[]")
-        return [row for row in listed if row["state"] == "restorable"]
+        return [row for row in self.rows() if row["state"] == "restorable"]
 
     def await_archived(self, moment):
         until("the archive", lambda: any(seconds(row["until"]) >= moment for row in self.periods()))
@@ -124,7 +145,7 @@ class Archived(Cluster):
             done = self.try_restore("--check", "--newest-per-group")
             replayed = {(int(group), int(index)): digest for group, index, digest in
                         re.findall(r"of group (\d+), up to entry (\d+), digest (\w+)", done.stdout)}
-            assert len(replayed) == 3, done
+            assert {group for group, _ in replayed} == {group for group, _ in live}, (live, done)
             assert all(live.get(place, digest) == digest for place, digest in replayed.items()), (live, replayed)
             return replayed.keys() <= live.keys()
 

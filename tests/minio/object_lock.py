@@ -109,11 +109,12 @@ no_check_bucket = true
 
 
 def multipart_base(c):
-    c.write("large", 500, 24000)
-    c.start_archiver(RCLONE_CONFIG="appender.conf")
-    base, = c.mc(f"stat store/{BUCKET}/{c.chains()[0]}/base")
-    assert int(base["etag"].partition("-")[2]) >= 3, base  # The suffix is the number of parts.
-    assert base["metadata"]["X-Amz-Object-Lock-Mode"] == "COMPLIANCE", base
+    c.write("large", 900, 24000)
+    c.start_archiver(RCLONE_CONFIG="appender.conf", RCLONE_S3_UPLOAD_CUTOFF="5M")
+    largest = max(c.mc(f"ls store/{BUCKET}/{c.chains()[0]}/"), key=lambda file: file["size"])
+    file, = c.mc(f"stat store/{BUCKET}/{c.chains()[0]}/{largest['key']}")
+    assert int(file["etag"].partition("-")[2]) >= 2, file  # The suffix is the number of parts.
+    assert file["metadata"]["X-Amz-Object-Lock-Mode"] == "COMPLIANCE", file
 
 
 def outage(c):

@@ -35,12 +35,12 @@ BEGIN {
     ban("memset|bzero|explicit_bzero", "^server/(auth|crypto)/", "^$",
         "wipe with kl_wipe; initialise with an initialiser")
     ban("printf|fprintf|vprintf|vfprintf|puts|fputs|putchar|fputc|perror|dprintf|vdprintf|warn|warnx",
-        product, "^server/(main|node/(dev|reload|checks/command)|recover/(arguments|recover|restore|restore_source|restore_warnings)|runtime/log|setup/make_cluster)\\.c$|^client/(cli|examples)/",
+        product, "^server/(main|node/(dev|reload|checks/command)|recover/(arguments|recover|restore|restore_archive|restore_source|restore_warnings)|runtime/log|setup/make_cluster)\\.c$|^client/(cli|examples)/",
         "libraries do not talk: return a status")
     ban("syslog|kl_log", product, "^server/(gateway|http|node|peers|raft|rpc|runtime)/|^server/(main|audit/(audit|space|trail|streams|long_term))\\.c$",
         "only the node, gateway, http, peers, raft, rpc and the audit trail log")
     ban("exit|_exit|_Exit|quick_exit|abort|err|errx|raise", product,
-        "^server/node/|^server/(raft/host_uv|recover/restore_source)\\.c$|^client/(cli|examples)/", "a library never ends the process: return a status")
+        "^server/node/|^server/(raft/host_uv|recover/scratch_dir)\\.c$|^client/(cli|examples)/", "a library never ends the process: return a status")
     ban("pthread_[a-z_]+", "^(common/[^/]*$|server/(core|auth|handlers)/)", "^$",
         "no threads or locks in this layer")
     ban("setjmp|longjmp|sigsetjmp|siglongjmp|signal|vfork", product, "^client/cli/",

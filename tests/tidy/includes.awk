@@ -12,7 +12,7 @@ BEGIN {
     no_io_but_inet = no_io
     sub(/\|arpa/, "", no_io_but_inet) # inet_pton() and inet_ntop() only convert text
     row("common", "", no_io_but_inet)
-    row("common/archive", "common/* common/os/*", no_net)
+    row("common/archive", "common/* common/os/*", "-^(netdb|uv|raft)\\.h$|^sys/(socket|epoll)\\.h$|^(netinet|arpa|nng|raft)/")
     row("common/fetch", "common/* common/os/*", "-^(uv|raft)\\.h$|^(leveldb|nng|raft)/")
     row("common/fs", "", no_net)
     row("common/http", "common/* common/os/*", "-^(uv|raft)\\.h$|^(leveldb|nng|raft|openssl)/")
@@ -49,7 +49,7 @@ BEGIN {
         "server/hsm/hsm.h server/hsm/keys.h server/http/* server/metrics/* server/rpc/* " \
         "server/runtime/* *.pb-c.h", "-^uv\\.h$|^leveldb/")
     row("server/recover", "common/* server/topology/* common/os/* server/audit/audit.h server/config/* server/core/* server/crypto/* server/node/* " \
-        "common/archive/* server/raft/group/request_ids.h server/raft/log/offline.h server/store/kv.h *.pb-c.h", no_net)
+        "common/archive/* server/moves/copies.h server/raft/group/request_ids.h server/raft/log/offline.h server/store/kv.h *.pb-c.h", no_net)
     row("server/setup", "common/* server/topology/* common/os/* server/config/* server/crypto/* server/node/* " \
         "server/recover/arguments.h server/recover/restore.h server/recover/saved_cluster.h", no_net)
     row("server", "common/* server/auth/operator.h server/crypto/* server/node/* server/recover/* server/setup/* " \

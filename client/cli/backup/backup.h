@@ -43,13 +43,17 @@ int kl_cli_cluster_backup(struct kl_cli *cli);
 int kl_cli_cluster_backup_dated(struct kl_cli *cli, const char *stem, json_t *done,
                                 const char **path, char identity[KL_ID_HEX_LEN + 1]);
 #define KL_CLI_CLUSTER_ENDING ".cluster"
-/* Receives the response of each group, the metadata group's first, before any group is read.
- * Returns an exit code. */
-typedef int (*kl_cli_captured_fn)(void *arg, Kluis__V1__ClusterBackupBeginResponse *const *begun,
-                                  size_t n);
-/* Writes the base of an archive's chain to a temporary file, and flushes it. */
-int kl_cli_cluster_base(struct kl_cli *cli, struct kl_cli_job *job, FILE *to,
-                        kl_cli_captured_fn captured, void *arg);
+/* The base of one group in an archive. */
+struct kl_cli_base {
+    uint32_t group;
+    uint8_t id[KL_ID_LEN];
+    FILE *to;
+    /* Receives the response before the group is read. Returns an exit code. */
+    int (*captured)(struct kl_cli_base *base, const Kluis__V1__ClusterBackupBeginResponse *begun);
+};
+/* Appends the group to the file, and flushes it. The metadata group is preceded by the header of a
+ * cluster backup. Returns an exit code. */
+int kl_cli_group_base(struct kl_cli *cli, struct kl_cli_job *job, struct kl_cli_base *base);
 
 /* ---- run.c ---- */
 /* Renames the complete backup `from` to STEM-TIMESTAMP and the ending. If that name is taken, the

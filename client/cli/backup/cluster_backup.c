@@ -5,7 +5,7 @@
  * Each Raft group is read at a single log index: the vault groups first and the metadata group
  * last. A restore rebuilds the metadata group's name claims from the vaults that it finds.
  * The backup fails if a vault changes its group between the first and the last of those moments. While
- * vaults move, and for an archive, all groups are therefore captured before the first is read.
+ * vaults move, all groups are therefore captured before the first is read.
  */
 #include "client/cli/backup/backup.h"
 #include "client/cli/backup/job.h"
@@ -27,6 +27,7 @@
 
 enum {
     PATIENCE_S = 60,
+    ARCHIVE_PATIENCE_S = 10,
     QUIET_MS = 5000, /* After this time, the command says which group it waits for. */
     CAPTURE_TRIES = 50,
 };
@@ -35,8 +36,8 @@ struct saver {
     struct kl_cli *cli;
     struct kl_cli_progress *progress;
     struct kl_cli_job *job;
-    kl_cli_captured_fn captured; /* NULL unless this is the base of an archive */
-    void *captured_arg;
+    /* This is a group's base for the archiver, which retries by itself and has other groups to serve. */
+    bool for_archive;
     Kluis__V1__ClusterStatusResponse *status; /* It is empty without the permission cluster/read. */
     const char *path;
     bool dated;       /* The time and an ending are appended to `path` when the file is complete. */
@@ -135,15 +136,13 @@ static enum kluis_status begin(struct saver *s, uint32_t group,
 
     request.group = group;
     request.id = (ProtobufCBinaryData){sizeof s->id, s->id};
-    /* The same id makes the second attempt use a snapshot that the first has left. The archiver
-     * retries by itself, and must not hold the other groups for long. */
-    for (unsigned ms = QUIET_MS;;
-         ms = s->captured != NULL ? QUIET_MS / 2 : PATIENCE_S * 1000 - QUIET_MS) {
-        st = kl_cli_rpc(s->cli,
-                        s->captured != NULL ? KL_RPC(Cluster, ArchiveBegin)
-                                            : KL_RPC(Cluster, BackupBegin),
-                        &request, NULL, ms, &response);
-        if (ms != QUIET_MS || kl_cli_exit_of(st) != KL_CLI_UNAVAILABLE) {
+    request.alone = s->for_archive;
+    /* The same id makes the second attempt use a snapshot that the first has left. */
+    for (unsigned ms = QUIET_MS;; ms = PATIENCE_S * 1000 - QUIET_MS) {
+        st = kl_cli_rpc(
+            s->cli, s->for_archive ? KL_RPC(Cluster, ArchiveBegin) : KL_RPC(Cluster, BackupBegin),
+            &request, NULL, ms, &response);
+        if (s->for_archive || ms != QUIET_MS || kl_cli_exit_of(st) != KL_CLI_UNAVAILABLE) {
             break;
         }
         say_wait(s, group);
@@ -166,7 +165,9 @@ static enum kluis_status read_on(struct saver *s,
                                  Kluis__V1__ClusterBackupReadResponse **out)
 {
     static const struct timespec pause = {1, 0};
-    const uint64_t until_us = kl_os_monotonic_us() + PATIENCE_S * UINT64_C(1000000);
+    const uint64_t until_us =
+        kl_os_monotonic_us() +
+        (s->for_archive ? ARCHIVE_PATIENCE_S : PATIENCE_S) * UINT64_C(1000000);
     const size_t nodes_n = s->indirect ? 1 : s->status->n_nodes;
     enum kluis_status first = KLUIS_OK;
     uint32_t timeout_ms = QUIET_MS; /* A dead node must not use up the time for the others. */
@@ -193,7 +194,7 @@ static enum kluis_status read_on(struct saver *s,
             first = first == KLUIS_OK ? st : first;
             s->node = (s->node + 1) % nodes_n;
         }
-        timeout_ms = 0;
+        timeout_ms = s->for_archive ? 2 * QUIET_MS : 0;
     } while (kl_os_monotonic_us() < until_us && nanosleep(&pause, NULL) == 0);
     return first;
 }
@@ -247,7 +248,8 @@ static void end(struct saver *s, uint32_t group)
 
     request.group = group;
     request.id = (ProtobufCBinaryData){sizeof s->id, s->id};
-    (void)kl_cli_rpc(s->cli, KL_RPC(Cluster, BackupEnd), &request, NULL, 0, &response);
+    (void)kl_cli_rpc(s->cli, KL_RPC(Cluster, BackupEnd), &request, NULL,
+                     s->for_archive ? QUIET_MS : 0, &response);
     kl_pb_wipe_free(response, &kl_pb_allocator);
 }
 
@@ -328,7 +330,7 @@ static enum kluis_status capture(struct saver *s, struct capture *c)
         end(s, 0);
         c->first->n_groups =
             c->first->n_groups < KL_GROUPS_MAX ? c->first->n_groups : KL_GROUPS_MAX;
-        if ((!c->first->moving && s->captured == NULL) || c->first->n_groups == 0) {
+        if (!c->first->moving || c->first->n_groups == 0) {
             return KLUIS_OK;
         }
         for (size_t i = c->first->n_groups; st == KLUIS_OK && i-- > 0;) {
@@ -354,9 +356,6 @@ static int save_all(struct saver *s)
                : c.begun[0] != NULL && !is_consistent(&c) ? changed(s)
                                                           : put_head(s, c.first->keyring);
 
-    if (st == KLUIS_OK && code == KL_CLI_OK && s->captured != NULL) {
-        code = s->captured(s->captured_arg, c.begun, c.first->n_groups);
-    }
     for (size_t i = st == KLUIS_OK ? c.first->n_groups : 0; code == KL_CLI_OK && i-- > 0;) {
         st = c.begun[i] == NULL ? capture_group(s, &c, i) : KLUIS_OK;
         if (st != KLUIS_OK || (i == 0 && !is_consistent(&c))) {
@@ -575,22 +574,37 @@ int kl_cli_cluster_backup_dated(struct kl_cli *cli, const char *stem, json_t *do
     return code;
 }
 
-int kl_cli_cluster_base(struct kl_cli *cli, struct kl_cli_job *job, FILE *to,
-                        kl_cli_captured_fn captured, void *arg)
+int kl_cli_group_base(struct kl_cli *cli, struct kl_cli_job *job, struct kl_cli_base *base)
 {
+    Kluis__V1__ClusterStatusResponse no_nodes = KLUIS__V1__CLUSTER_STATUS_RESPONSE__INIT;
+    Kluis__V1__ClusterBackupBeginResponse *begun = NULL;
     struct saver s = {.cli = cli,
                       .job = job,
-                      .captured = captured,
-                      .captured_arg = arg,
+                      .for_archive = true,
+                      .status = &no_nodes,
                       .path = "the base",
-                      .f = to};
+                      .f = base->to,
+                      .indirect = true};
+    enum kluis_status st;
     int code;
 
     (void)snprintf(s.part, sizeof s.part, "the temporary file in %s", kl_os_temporary_dir());
-    code = prepare(&s);
-    code = s.status != NULL ? save_all(&s) : code;
-    code = code == KL_CLI_OK && fflush(to) != 0 ? local_failure(&s) : code;
-    kl_cli_status_free(s.status);
-    json_decref(s.groups);
+    memcpy(s.id, base->id, sizeof s.id);
+    st = begin(&s, base->group, &begun);
+    if (st != KLUIS_OK) {
+        return kl_cli_failed(cli, st);
+    }
+    code = base->captured(base, begun);
+    if (code == KL_CLI_OK && base->group == 0) {
+        code = put_head(&s, begun->keyring);
+    }
+    if (code == KL_CLI_OK) {
+        code = read_group(&s, base->group, begun);
+    }
+    end(&s, base->group);
+    kl_pb_wipe_free(&begun->base, &kl_pb_allocator);
+    if (code == KL_CLI_OK && (fflush(base->to) != 0 || fsync(fileno(base->to)) != 0)) {
+        return local_failure(&s);
+    }
     return code;
 }

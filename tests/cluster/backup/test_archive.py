@@ -9,10 +9,10 @@ import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from archived_nodes import Archived  # noqa: E402
+from archived_nodes import Archived, checksum, replace_file, stamp  # noqa: E402
 from three_nodes import until  # noqa: E402
 
-NOT_FOUND, DENIED, INVALID, LOCAL_IO = 3, 5, 7, 8
+NOT_FOUND, DENIED, UNAVAILABLE, INVALID, LOCAL_IO = 3, 5, 6, 7, 8
 
 
 class Site(Archived):
@@ -53,7 +53,8 @@ def wrong_setups_fail_at_once(c):
     c.refuses("archive run --to archive", DENIED, "cluster/", KLUIS_CLIENT_ID=other["appId"],
               KLUIS_CLIENT_SECRET=other["password"])
     c.refuses("archive list --from archive", NOT_FOUND, "no complete chain")
-    assert not os.listdir("archive")
+    c.refuses("archive verify --from archive", NOT_FOUND, "no complete chain")
+    assert [name.split("-")[0] for name in os.listdir("archive")] == ["destination"]
 
 
 def an_outage_delays_neither_writes_nor_shredding(c):
@@ -70,16 +71,30 @@ def an_outage_delays_neither_writes_nor_shredding(c):
     for verb in "set --value x", "delete", "purge":
         c.kluis(f"secret {verb} --vault-name team --name leaked")
     until("shredding", lambda: all("shredded purged data" in Path(f"n{n}.log").read_text() for n in (1, 2)))
-    until("the failure", lambda: "No such file" in c.said())
-    os.rename("away", "archive")
+    os.mkdir("archive")  # This is the folder below a mount point.
+    until("the failure", lambda: "is not mounted" in c.said())
+    c.archiver.terminate()
+    assert c.archiver.wait() != 0 and "waits in" in c.said()
+    c.start_archiver(wait=False)
+    until("the failure after a restart", lambda: c.said().count("is not mounted") == 2)
+    os.rename("away", "archive")  # This fails unless the folder is still empty.
+    c.await_chain(1)
     c.stop_archiver()
-    assert "the destination works again" in c.said() and len(c.periods()) == 1
+    assert "the destination works again" in c.said() and len(c.rows()) == 1
 
 
 def a_damaged_chain_is_not_continued(c):
     shutil.copytree("archive", "first")
-    os.truncate(Path("archive", c.chains()[-1], "base"), 1000)
+    assert [row["state"] for row in c.kluis("archive verify --from archive")] == ["intact"]
+    until("an old archive", lambda: not c.succeeds("archive verify --from archive --max-age 1s"))
+    c.refuses("archive verify --from archive --max-age 1s", UNAVAILABLE, "more than 1 s ago")
+    flip(Path("archive", c.chains()[-1], "base"), -100)
     c.destination = "rclone:far:archive"
+    assert "damaged" in c.refuses(f"archive verify --from {c.destination}", INVALID, "/base is damaged").stdout
+    c.start_archiver()
+    until("a new chain", lambda: len(set(c.chains())) == 2)
+    c.stop_archiver()
+    assert c.succeeds("archive verify --from archive --newest 1") and not c.succeeds("archive verify --from archive")
     for i in range(3):
         c.start_archiver()
         c.write(f"plaintext-{i}")
@@ -96,6 +111,7 @@ def an_interrupted_upload_and_a_failed_read_leave_no_gap(c):
     os.truncate(max(Path("archive", c.chains()[-1]).glob("*.segments")), 200)
     done = c.try_restore("--check")
     assert done.returncode == 0 and "is ignored" in done.stdout, done
+    c.lose_spool()
     os.mkdir("bin")
     Path("bin/rclone").write_text('#!/bin/sh\ncase "$*" in *" cat "*) rm "$0"; exit 0 ;; esac\n'
                                   f'exec {shutil.which("rclone")} "$@"\n')
@@ -109,12 +125,21 @@ def a_lost_region_needs_a_decision(c):
     c.start_archiver()
     c.kill(3)
     time.sleep(16)
+    c.write("east-is-lost")
+    time.sleep(0.3)
+    before = time.time()
+    time.sleep(0.3)
     c.write("without-east")
     c.archiver.terminate()
     assert c.archiver.wait() != 0 and "cannot read the log of group 2" in c.said()
     c.lose_all_nodes()
+    assert c.rows()[-1]["state"] == "partial"
     c.restore("--to", c.restore_fails(says=["group 2 lags", "--newest-per-group"]))
     assert c.value() == "plaintext-2"
+    c.lose_all_nodes()
+    c.restore_fails("--to", stamp(before), says=["1 of the groups", "--newest-per-group"])
+    assert "group 2 falls short" in c.restore("--to", stamp(before), "--newest-per-group")
+    assert c.value() == "east-is-lost"
     c.restore("--newest-per-group")
     assert c.value() == "without-east"
 
@@ -128,9 +153,12 @@ def a_restored_cluster_is_another_cluster(c):
     c.stop_archiver()
     assert [row for row in c.periods() if row["cluster"] == old[0]["cluster"]] == old
     c.lose_all_nodes()
-    c.restore_fails(says=["several clusters", "--cluster"])
+    new = c.periods()[-1]["cluster"]
+    c.restore_fails(says=["several clusters", "--cluster", f"the newest is {new}"])
+    assert f"cluster {new} is newer" in c.try_restore(
+        "--check", "--newest-per-group", "--cluster", old[0]["cluster"]).stdout
     c.restore_fails("--cluster", "typo", says=["no complete chain of cluster typo"])
-    c.restore("--cluster", *{row["cluster"] for row in c.periods()} - {old[0]["cluster"]})
+    c.restore("--cluster", new)
     assert c.value() == "restored"
 
 
@@ -140,17 +168,16 @@ def flip(file, at):
     file.write_bytes(data)
 
 
-def replace(file, data):
-    """Changes a file together with the size in its name, so that only its contents can reveal that."""
-    *start, _, end = file.name.split("-")
-    file.unlink()
-    file.with_name("-".join([*start, str(len(data)), end])).write_bytes(data)
-
-
 def replace_base(base, data):
     base.write_bytes(data)
     for file in list(base.parent.glob("*.segments")):
-        file.rename(re.sub(r"\d+(?=\.segments)", str(len(data)), str(file)))
+        replace_file(file, file.read_bytes(), base_bytes=len(data), base_sum=checksum(data))
+
+
+def forge(file, at):
+    data = bytearray(file.read_bytes())
+    data[at] ^= 1
+    replace_file(file, data)
 
 
 @contextlib.contextmanager
@@ -171,13 +198,13 @@ def damage_is_named_with_the_last_good_time(c):
     for file, damage, text in (
             (second, second.unlink, "is missing"),
             (second, lambda: flip(second, 60), "is damaged"),
-            (second, lambda: flip(second, 140), "is damaged"),
+            (second, lambda: forge(second, 140), "not written by this cluster"),
             (second, lambda: os.truncate(second, 0), "is truncated"),
-            (second, lambda: replace(second, second.read_bytes()[:-144]), "is truncated"),
-            (second, lambda: replace(second, files[-1].read_bytes()), "out of order"),
-            (second, lambda: replace(second, first.read_bytes()), "out of order"),
-            (second, lambda: replace(second, foreign[1].read_bytes()), "another chain"),
-            (first, lambda: replace(first, foreign[0].read_bytes()), "does not start the chain"),
+            (second, lambda: replace_file(second, second.read_bytes()[:-144]), "is truncated"),
+            (second, lambda: replace_file(second, files[-1].read_bytes()), "out of order"),
+            (second, lambda: replace_file(second, first.read_bytes()), "out of order"),
+            (second, lambda: replace_file(second, foreign[1].read_bytes()), "another chain"),
+            (first, lambda: replace_file(first, foreign[0].read_bytes()), "does not start the chain"),
             (base, base.unlink, "is missing"),
             (base, lambda: flip(base, -20), "changed"),
             (base, lambda: os.truncate(base, 1000), "truncated"),
@@ -196,8 +223,10 @@ def damage_is_named_with_the_last_good_time(c):
         c.restore_fails("--to", "2001-01-01", says=["no earlier time"])
         c.restore_fails("--to", "2026-01-01T12:00", says=["with a zone"])
         c.restore_fails("--to", newer["until"], source=base, says=["need an archive"])
-        c.restore(source=base)
-        c.lose_all_nodes()
+        shutil.copytree("intact", "copy/kluis-archive")
+        c.restore_fails(says=["another copy", "kluis-archive"])
+        c.refuses("archive list --from copy", INVALID, "another copy")
+        shutil.rmtree("copy/kluis-archive")
         os.unlink("seal")
         c.kluisd("--make-seal", "seal")
         c.restore_fails(says=["seal cannot decrypt", newer["seal"]])

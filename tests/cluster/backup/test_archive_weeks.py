@@ -89,7 +89,7 @@ def a_chain_that_stays_does_not_keep_later_ones(c):
 def an_emptied_destination_gets_a_new_chain(c):
     until("the removal", lambda: len(c.periods()) == 1)
     before = len(c.chains())
-    next(Path("archive").iterdir()).rename("lost")
+    next(Path("archive").glob("cluster-*")).rename("lost")
     c.await_chain(before)
     c.stop_archiver()
 

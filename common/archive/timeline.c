@@ -1,0 +1,220 @@
+/* Implements timeline.h. */
+#include "common/archive/timeline.h"
+
+enum { TOLERANCE_MS = 5000 }; /* The two kinds of time may differ this much more in another file. */
+
+static bool has_period(const struct kl_archive_file *f)
+{
+    return f->from_ms <= f->until_ms;
+}
+
+static uint64_t later(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+/* ---- one chain ---- */
+
+bool kl_archive_next_period(const struct kl_archive_chain *chain, size_t *at,
+                            struct kl_archive_period *out)
+{
+    bool found = false;
+
+    for (; *at < chain->usable_n; ++*at) {
+        const struct kl_archive_file *f = &chain->files[*at];
+
+        if (has_period(f) && !found) {
+            *out = (struct kl_archive_period){f->from_ms, f->until_ms};
+            found = true;
+        } else if (has_period(f) && f->from_ms > out->until_ms) {
+            break;
+        } else if (has_period(f)) {
+            out->until_ms = later(out->until_ms, f->until_ms);
+        }
+    }
+    return found;
+}
+
+uint64_t kl_archive_last_time(const struct kl_archive_chain *chain, uint64_t limit_ms)
+{
+    struct kl_archive_period period;
+    uint64_t last_ms = 0;
+
+    for (size_t at = 0; kl_archive_next_period(chain, &at, &period);) {
+        if (period.from_ms <= limit_ms) {
+            last_ms = later(last_ms, period.until_ms < limit_ms ? period.until_ms : limit_ms);
+        }
+    }
+    return last_ms;
+}
+
+uint64_t kl_archive_end_ms(const struct kl_archive_chain *chain)
+{
+    uint64_t end_ms = 0;
+
+    for (size_t i = 0; i < chain->usable_n; i++) {
+        end_ms = later(end_ms, chain->files[i].newest_ms);
+    }
+    return end_ms;
+}
+
+size_t kl_archive_files_for(const struct kl_archive_chain *chain, uint64_t to_ms)
+{
+    for (size_t i = 0; i < chain->usable_n; i++) {
+        const struct kl_archive_file *f = &chain->files[i];
+
+        if (has_period(f) && f->from_ms <= to_ms && to_ms <= f->until_ms) {
+            return i + 1;
+        }
+    }
+    return 0;
+}
+
+size_t kl_archive_files_for_metadata(const struct kl_archive_chain *chain, uint64_t to_ms)
+{
+    for (size_t i = 0; i < chain->usable_n && chain->start_ms <= to_ms; i++) {
+        if (to_ms <= chain->files[i].newest_ms) {
+            return i + 1;
+        }
+    }
+    return kl_archive_files_for(chain, to_ms);
+}
+
+/* ---- choosing a chain ---- */
+
+struct kl_archive_shared kl_archive_newest_shared(const struct kl_archive_catalog *catalog,
+                                                  const char *cluster)
+{
+    struct kl_archive_shared newest = {.cluster_ms = INT64_MIN};
+
+    for (const struct kl_archive_chain *c = catalog->chains; c != catalog->chains + catalog->n;
+         c++) {
+        const size_t n = strcmp(c->cluster, cluster) == 0 ? c->usable_n : 0;
+
+        for (size_t i = 0; i < n; i++) {
+            const struct kl_archive_file *f = &c->files[i];
+            /* A file that repeats UNTIL adds nothing, and the clocks may have jumped since. */
+            const bool advances = i == 0 || f->until_ms != f[-1].until_ms;
+            const int64_t cluster_ms =
+                (int64_t)f->cluster_ms - (int64_t)(later(f->newest_ms, f->until_ms) - f->until_ms);
+
+            if (has_period(f) && advances && cluster_ms >= newest.cluster_ms) {
+                newest = (struct kl_archive_shared){c, f->until_ms, cluster_ms};
+            }
+        }
+    }
+    return newest;
+}
+
+/* What a chain claims to have of one calendar time. */
+struct claim {
+    bool exists;
+    bool skipped;       /* The clocks jumped over that time, or the cluster was off. */
+    int64_t cluster_ms; /* The latest cluster time that it can stand for. */
+};
+
+static struct claim claim_of(const struct kl_archive_chain *c, uint64_t to_ms)
+{
+    const size_t n = kl_archive_files_for_metadata(c, to_ms);
+    const struct kl_archive_file *f;
+    int64_t since_ms;
+    int64_t left_ms;
+    int64_t passed_ms;
+
+    if (n == 0) {
+        return (struct claim){.exists = false};
+    }
+    f = &c->files[n - 1];
+    since_ms = (int64_t)to_ms - (int64_t)(n == 1 ? c->start_ms : f[-1].newest_ms);
+    left_ms = (int64_t)f->newest_ms - (int64_t)to_ms;
+    passed_ms = n == 1 ? INT32_MAX : (int64_t)f->cluster_ms - (int64_t)f[-1].cluster_ms;
+    if (since_ms + left_ms <= passed_ms + TOLERANCE_MS) {
+        return (struct claim){true, false, (int64_t)f->cluster_ms - left_ms};
+    }
+    return (struct claim){true, since_ms > passed_ms && left_ms > passed_ms,
+                          (int64_t)f->cluster_ms};
+}
+
+/* Returns a chain after `c` that started before the calendar time, but after the claimed state. */
+static const struct kl_archive_chain *rival_of(const struct kl_archive_catalog *catalog,
+                                               const struct kl_archive_chain *c, uint64_t to_ms)
+{
+    const struct claim claim = claim_of(c, to_ms);
+
+    for (const struct kl_archive_chain *r = c + 1; r != catalog->chains + catalog->n; r++) {
+        int64_t start_cluster_ms;
+
+        if (strcmp(r->cluster, c->cluster) != 0 || r->files_n == 0 || r->start_ms > to_ms) {
+            continue;
+        }
+        start_cluster_ms =
+            (int64_t)(r->files[0].cluster_ms - (r->files[0].newest_ms - r->start_ms));
+        if (claim.skipped || (!claim_of(r, to_ms).skipped && start_cluster_ms > claim.cluster_ms &&
+                              to_ms > r->start_ms + TOLERANCE_MS)) {
+            return r;
+        }
+    }
+    return NULL;
+}
+
+const struct kl_archive_chain *kl_archive_chain_for(const struct kl_archive_catalog *catalog,
+                                                    const char *cluster, uint64_t to_ms,
+                                                    const struct kl_archive_chain **rival)
+{
+    const struct kl_archive_chain *best = NULL;
+    unsigned best_rank = 0;
+
+    for (const struct kl_archive_chain *c = catalog->chains; c != catalog->chains + catalog->n;
+         c++) {
+        const struct claim claim = claim_of(c, to_ms);
+        const unsigned rank = (claim.skipped ? 0u : 2u) + (kl_archive_files_for(c, to_ms) != 0);
+
+        if (strcmp(c->cluster, cluster) != 0 || !claim.exists) {
+            continue;
+        }
+        *rival = rival_of(catalog, c, to_ms);
+        if (*rival != NULL && !claim.skipped) {
+            return c;
+        }
+        /* Of equal chains, the last needs the shortest replay. */
+        if (*rival == NULL && rank >= best_rank) {
+            best = c;
+            best_rank = rank;
+        }
+    }
+    *rival = NULL;
+    return best;
+}
+
+/* ---- expiry ---- */
+
+static struct kl_archive_file latest_times(const struct kl_archive_chain *c)
+{
+    struct kl_archive_file latest = {.newest_ms = c->start_ms};
+
+    for (size_t i = 0; i < c->files_n; i++) {
+        latest.newest_ms = later(latest.newest_ms, c->files[i].newest_ms);
+        latest.cluster_ms = later(latest.cluster_ms, c->files[i].cluster_ms);
+    }
+    return latest;
+}
+
+const struct kl_archive_chain *kl_archive_successor(const struct kl_archive_catalog *catalog,
+                                                    const struct kl_archive_chain *chain,
+                                                    uint64_t calendar_limit_ms,
+                                                    uint64_t cluster_limit_ms)
+{
+    const struct kl_archive_file end = latest_times(chain);
+
+    if (end.newest_ms >= calendar_limit_ms || end.cluster_ms >= cluster_limit_ms) {
+        return NULL;
+    }
+    for (const struct kl_archive_chain *c = chain + 1; c != catalog->chains + catalog->n; c++) {
+        if (strcmp(c->cluster, chain->cluster) == 0 && c->usable_n == c->files_n &&
+            kl_archive_last_time(c, calendar_limit_ms) != 0 &&
+            latest_times(c).cluster_ms > end.cluster_ms) {
+            return c;
+        }
+    }
+    return NULL;
+}
