@@ -106,55 +106,78 @@ struct kl_archive_shared kl_archive_newest_shared(const struct kl_archive_catalo
     return newest;
 }
 
-/* What a chain claims to have of one calendar time. */
+/* Returns true if another chain of the cluster starts or ends between the two times. */
+static bool has_chain_between(const struct kl_archive_catalog *catalog,
+                              const struct kl_archive_chain *c, uint64_t from_ms, uint64_t until_ms)
+{
+    for (const struct kl_archive_chain *o = catalog->chains; o != catalog->chains + catalog->n;
+         o++) {
+        const uint64_t ms = o > c ? o->start_ms : kl_archive_end_ms(o);
+
+        if (o != c && strcmp(o->cluster, c->cluster) == 0 && from_ms <= ms + TOLERANCE_MS &&
+            ms <= until_ms + TOLERANCE_MS) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* What a chain has of one calendar time. */
 struct claim {
     bool exists;
-    bool skipped;       /* The clocks jumped over that time, or the cluster was off. */
+    bool jumps; /* The calendar jumps around that time, as it does while the cluster is off. */
     int64_t cluster_ms; /* The latest cluster time that it can stand for. */
 };
 
-static struct claim claim_of(const struct kl_archive_chain *c, uint64_t to_ms)
+static struct claim claim_of(const struct kl_archive_catalog *catalog,
+                             const struct kl_archive_chain *c, uint64_t to_ms)
 {
     const size_t n = kl_archive_files_for_metadata(c, to_ms);
     const struct kl_archive_file *f;
-    int64_t since_ms;
-    int64_t left_ms;
-    int64_t passed_ms;
+    uint64_t passed_ms;
 
     if (n == 0) {
         return (struct claim){.exists = false};
     }
     f = &c->files[n - 1];
-    since_ms = (int64_t)to_ms - (int64_t)(n == 1 ? c->start_ms : f[-1].newest_ms);
-    left_ms = (int64_t)f->newest_ms - (int64_t)to_ms;
-    passed_ms = n == 1 ? INT32_MAX : (int64_t)f->cluster_ms - (int64_t)f[-1].cluster_ms;
-    if (since_ms + left_ms <= passed_ms + TOLERANCE_MS) {
-        return (struct claim){true, false, (int64_t)f->cluster_ms - left_ms};
+    passed_ms = n == 1 ? 0 : later(f->cluster_ms, f[-1].cluster_ms) - f[-1].cluster_ms;
+    if (n == 1 || f->newest_ms <= f[-1].newest_ms + passed_ms + TOLERANCE_MS) {
+        return (struct claim){true, false, (int64_t)(f->cluster_ms - (f->newest_ms - to_ms))};
     }
-    return (struct claim){true, since_ms > passed_ms && left_ms > passed_ms,
-                          (int64_t)f->cluster_ms};
+    /* If the cluster has run at a time that was skipped, the clocks were wrong on one side. */
+    return (struct claim){
+        f->newest_ms < f[-1].newest_ms + 2 * passed_ms ||
+            !has_chain_between(catalog, c, f[-1].newest_ms + passed_ms, f->newest_ms - passed_ms),
+        true, (int64_t)f->cluster_ms};
 }
 
-/* Returns a chain after `c` that started before the calendar time, but after the claimed state. */
-static const struct kl_archive_chain *rival_of(const struct kl_archive_catalog *catalog,
-                                               const struct kl_archive_chain *c, uint64_t to_ms)
+/* Returns a chain that started after the cluster time, but before the calendar time; or NULL. */
+static const struct kl_archive_chain *find_rival(const struct kl_archive_catalog *catalog,
+                                                 const struct kl_archive_chain *after,
+                                                 int64_t cluster_ms, uint64_t calendar_ms)
 {
-    const struct claim claim = claim_of(c, to_ms);
+    for (const struct kl_archive_chain *r = after + 1; r != catalog->chains + catalog->n; r++) {
+        int64_t later_ms;
 
-    for (const struct kl_archive_chain *r = c + 1; r != catalog->chains + catalog->n; r++) {
-        int64_t start_cluster_ms;
-
-        if (strcmp(r->cluster, c->cluster) != 0 || r->files_n == 0 || r->start_ms > to_ms) {
+        if (strcmp(r->cluster, after->cluster) != 0 || r->files_n == 0 ||
+            r->start_ms > calendar_ms) {
             continue;
         }
-        start_cluster_ms =
-            (int64_t)(r->files[0].cluster_ms - (r->files[0].newest_ms - r->start_ms));
-        if (claim.skipped || (!claim_of(r, to_ms).skipped && start_cluster_ms > claim.cluster_ms &&
-                              to_ms > r->start_ms + TOLERANCE_MS)) {
+        later_ms =
+            (int64_t)(r->files[0].cluster_ms - (r->files[0].newest_ms - r->start_ms)) - cluster_ms;
+        if (later_ms > 0 && (uint64_t)later_ms + (calendar_ms - r->start_ms) > TOLERANCE_MS) {
             return r;
         }
     }
     return NULL;
+}
+
+const struct kl_archive_chain *kl_archive_set_back(const struct kl_archive_catalog *catalog,
+                                                   const struct kl_archive_chain *c)
+{
+    const struct kl_archive_file *last = &c->files[c->files_n - 1];
+
+    return find_rival(catalog, c, (int64_t)last->cluster_ms, last->newest_ms);
 }
 
 const struct kl_archive_chain *kl_archive_chain_for(const struct kl_archive_catalog *catalog,
@@ -164,26 +187,45 @@ const struct kl_archive_chain *kl_archive_chain_for(const struct kl_archive_cata
     const struct kl_archive_chain *best = NULL;
     unsigned best_rank = 0;
 
+    *rival = NULL;
     for (const struct kl_archive_chain *c = catalog->chains; c != catalog->chains + catalog->n;
          c++) {
-        const struct claim claim = claim_of(c, to_ms);
-        const unsigned rank = (claim.skipped ? 0u : 2u) + (kl_archive_files_for(c, to_ms) != 0);
+        const struct claim claim = claim_of(catalog, c, to_ms);
+        const unsigned rank = (claim.jumps ? 0u : 2u) + (kl_archive_files_for(c, to_ms) != 0);
 
         if (strcmp(c->cluster, cluster) != 0 || !claim.exists) {
             continue;
         }
-        *rival = rival_of(catalog, c, to_ms);
-        if (*rival != NULL && !claim.skipped) {
+        *rival = find_rival(catalog, c, claim.cluster_ms, to_ms);
+        /* A rival that has only jumped over the time is no alternative. */
+        if (*rival != NULL && (kl_archive_files_for_metadata(*rival, to_ms) == 0 ||
+                               claim_of(catalog, *rival, to_ms).exists)) {
             return c;
         }
+        *rival = NULL;
         /* Of equal chains, the last needs the shortest replay. */
-        if (*rival == NULL && rank >= best_rank) {
+        if (rank >= best_rank) {
             best = c;
             best_rank = rank;
         }
     }
-    *rival = NULL;
     return best;
+}
+
+uint64_t kl_archive_last_reliable_time(const struct kl_archive_catalog *catalog,
+                                       const struct kl_archive_chain *chain, uint64_t limit_ms)
+{
+    uint64_t ms = kl_archive_last_time(chain, limit_ms);
+
+    while (ms != 0 && !claim_of(catalog, chain, ms).exists) {
+        const size_t n = kl_archive_files_for_metadata(chain, ms);
+
+        ms = n < 2 ? 0
+                   : kl_archive_last_time(chain, chain->files[n - 2].newest_ms < ms
+                                                     ? chain->files[n - 2].newest_ms
+                                                     : 0);
+    }
+    return ms;
 }
 
 /* ---- expiry ---- */

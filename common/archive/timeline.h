@@ -36,8 +36,14 @@ struct kl_archive_shared {
 };
 struct kl_archive_shared kl_archive_newest_shared(const struct kl_archive_catalog *catalog,
                                                   const char *cluster);
-/* Returns the cluster's best chain for a time, or NULL. Sets *rival to a chain that started later,
- * although its clocks had not reached that time yet, or to NULL. The time is then ambiguous. */
+/* Returns a chain that started after the end of `c`, but at an earlier calendar time; or NULL. `c` must
+ * have files. */
+const struct kl_archive_chain *kl_archive_set_back(const struct kl_archive_catalog *catalog,
+                                                   const struct kl_archive_chain *c);
+/* Works like kl_archive_last_time(), without the times that wrong clocks have jumped over. */
+uint64_t kl_archive_last_reliable_time(const struct kl_archive_catalog *catalog,
+                                       const struct kl_archive_chain *chain, uint64_t limit_ms);
+/* Returns the cluster's best chain for a time, or NULL. If *rival is set, the time is ambiguous. */
 const struct kl_archive_chain *kl_archive_chain_for(const struct kl_archive_catalog *catalog,
                                                     const char *cluster, uint64_t to_ms,
                                                     const struct kl_archive_chain **rival);

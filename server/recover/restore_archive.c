@@ -99,12 +99,10 @@ static uint64_t last_time(const struct search *s, uint64_t limit_ms, const char 
 
     for (const struct kl_archive_chain *c = catalog->chains; c != catalog->chains + catalog->n;
          c++) {
-        const uint64_t ms = kl_archive_last_time(c, limit_ms);
-        const struct kl_archive_chain *rival = NULL;
+        const uint64_t ms = kl_archive_last_reliable_time(catalog, c, limit_ms);
 
         if (ms > last_ms && c != s->listed && strcmp(c->cluster, s->cluster) == 0 &&
-            strcmp(c->seal, other_than) != 0 &&
-            kl_archive_chain_for(catalog, s->cluster, ms, &rival) != NULL) {
+            strcmp(c->seal, other_than) != 0) {
             last_ms = ms;
         }
     }

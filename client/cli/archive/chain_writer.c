@@ -342,8 +342,9 @@ static bool is_due(const struct writer *w, bool is_first)
     const struct kl_cli_chain *c = w->chain;
     const uint64_t waited_us = kl_os_monotonic_us() - w->stored_us;
     /* A stored write can be restored without a decision only when every group has a later mark. */
-    const bool has_writes = c->pending_bytes != 0 || (c->last.until_ms <= c->written_ms &&
-                                                      shared_until(c) > c->last.until_ms);
+    const bool lacks_marks = c->last.until_ms <= c->written_ms || c->last.until_ms < c->from_ms;
+    const bool has_writes =
+        c->pending_bytes != 0 || (lacks_marks && shared_until(c) > c->last.until_ms);
 
     if (!has_news(c) || (!c->has_read && !c->state.ended && c->pending_bytes == 0)) {
         return false;

@@ -71,6 +71,21 @@ static void add_rows(struct table *t)
     }
 }
 
+/* Warns if the chain's last times are ones that the clocks have shown again later. */
+static void check_clocks(struct kl_cli *cli, const struct kl_archive_catalog *catalog,
+                         struct table *t)
+{
+    const struct kl_archive_chain *rival = kl_archive_set_back(catalog, t->chain);
+
+    if (rival != NULL) {
+        (void)kl_cli_complain(cli, KL_CLI_OK,
+                              "warning: the clocks were set back to %s, so the later times of the "
+                              "chain %s may be wrong",
+                              kl_exact_time(rival->start_ms).text, t->chain->folder.text);
+        t->reached_ms = rival->start_ms;
+    }
+}
+
 static int print(struct kl_cli *cli, const struct kl_archive_catalog *catalog)
 {
     static const struct kl_cli_column columns[] = {{"State", "state"}, {"From", "from"},
@@ -88,6 +103,7 @@ static int print(struct kl_cli *cli, const struct kl_archive_catalog *catalog)
             i != 0 && strcmp(t.chain->cluster, t.chain[-1].cluster) == 0 ? t.reached_ms : 0;
         if (t.chain->files_n != 0) {
             add_rows(&t);
+            check_clocks(cli, catalog, &t);
         }
         if (!kl_archive_ends_cleanly(t.chain, &why)) {
             (void)kl_cli_complain(cli, KL_CLI_OK, "warning: %s", why.text);

@@ -131,13 +131,18 @@ TEST(archive_catalog, clocks_that_were_fast_claim_no_time)
 {
     struct kl_archive_catalog catalog = {.n = 0};
 
-    CHAIN(&catalog, NOW_S, AT(NOW_S, NOW_S + 10, 10), AT(NOW_S, NOW_S + 2 * DAY_S, 20));
+    CHAIN(&catalog, NOW_S, AT(NOW_S, NOW_S + 10, 10), AT(NOW_S, NOW_S + 2 * DAY_S, 15),
+          AT(NOW_S, NOW_S + 2 * DAY_S + 5, 20));
     CHAIN(&catalog, NOW_S + 22, AT(NOW_S + 22, NOW_S + 23, 23), AT(NOW_S + 22, NOW_S + 60, 60));
     kl_archive_catalog_sort(&catalog);
     CHECK_EQ(chain_for(&catalog, NOW_S + 5), 0);
     CHECK_EQ(chain_for(&catalog, NOW_S + 50), 1);
     CHECK_EQ(chain_for(&catalog, NOW_S + 70), -1);
-    CHECK_EQ(chain_for(&catalog, NOW_S + 2 * DAY_S - 1), -2);
+    CHECK_EQ(chain_for(&catalog, NOW_S + 18), -1);
+    CHECK_EQ(chain_for(&catalog, NOW_S + 2 * DAY_S + 3), -2);
+    CHECK_EQ(kl_archive_last_reliable_time(&catalog, catalog.chains, 1000 * (NOW_S + 18ULL)),
+             1000 * (NOW_S + 10ULL));
+    CHECK(kl_archive_set_back(&catalog, catalog.chains) == &catalog.chains[1]);
     CHECK(kl_archive_newest_shared(&catalog, catalog.chains[0].cluster).chain ==
           &catalog.chains[1]);
     kl_archive_catalog_done(&catalog);
@@ -154,7 +159,20 @@ TEST(archive_catalog, clocks_that_were_slow_claim_no_time)
     kl_archive_catalog_sort(&catalog);
     CHECK_EQ(chain_for(&catalog, NOW_S - DAY_S), 0);
     CHECK_EQ(chain_for(&catalog, NOW_S + 50), 1);
+    CHECK_EQ(chain_for(&catalog, NOW_S + 5), -1);
     CHECK_EQ(chain_for(&catalog, wrong_s + 1), -2);
+    kl_archive_catalog_done(&catalog);
+}
+
+TEST(archive_catalog, the_time_in_which_the_cluster_was_off_can_be_restored)
+{
+    struct kl_archive_catalog catalog = {.n = 0};
+
+    CHAIN(&catalog, 100, AT(100, 110, 110), AT(100, 200, 200));
+    CHAIN(&catalog, 190, AT(190, 200, 200), AT(190, 900, 900), AT(190, NOW_S, 930));
+    CHAIN(&catalog, NOW_S - 1, AT(NOW_S - 1, NOW_S + 1, 931));
+    kl_archive_catalog_sort(&catalog);
+    CHECK_EQ(chain_for(&catalog, DAY_S), 1);
     kl_archive_catalog_done(&catalog);
 }
 
