@@ -107,7 +107,7 @@ foreach(script
     access/revoked_tokens
     audit/audit_copies audit/audit_disk audit/audit_history audit/audit_pages audit/audit_repeats
     audit/audit_search
-    backup/archive backup/archive_model backup/later_recovery
+    backup/archive backup/archive_moves backup/later_recovery
     backup/backup_status backup/last_copy backup/lost_reseal backup/names backup/rebuild backup/restores
     backup/rollback backup/rollback_model
     certificates/ca_change certificates/certificate_chains certificates/revocation certificates/revocation_model
@@ -164,7 +164,10 @@ kluis_flags(heap_usage)
 add_library(shifted_clock MODULE clocks/shifted_clock.c clocks/clock_shift.c)
 kluis_flags(shifted_clock)
 target_link_libraries(shifted_clock PRIVATE ${CMAKE_DL_LIBS})
-if(NOT KLUIS_SANITIZE)
+if(KLUIS_SANITIZE)
+  kluis_cluster_script(backup/archive_model)
+else()
+  kluis_cluster_script(backup/archive_model $<TARGET_FILE:shifted_clock>)
   kluis_cluster_script(backup/archive_weeks $<TARGET_FILE:shifted_clock>)
   kluis_cluster_script(clocks/months $<TARGET_FILE:shifted_clock>)
   kluis_cluster_script(monitoring/check $<TARGET_FILE:shifted_clock>)

@@ -6,10 +6,12 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 from three_nodes import PATIENCE_S, Cluster, until
 
+FALLIBLE_RCLONE = Path(__file__).resolve().parent / "backup/fallible_rclone.py"
 NAME_FIELDS = "number until cluster bytes base_bytes from newest base_sum sum attempt".split()
 
 
@@ -44,6 +46,7 @@ class Archived(Cluster):
     archiver = None
     action = "Kluis.Cluster/nodes/backup/action"
     destination = "archive"
+    archiver_destination = None  # If it is set, the archiver uses this name for the destination.
 
     def configuration(self, n, token_sha256):
         return super().configuration(n, token_sha256) + "[region west]\nshards = 2\n"
@@ -82,7 +85,8 @@ class Archived(Cluster):
     def start_archiver(self, *options, wait=True, **env):
         before = len(self.chains())
         with open("archiver.log", "a") as log:
-            self.archiver = subprocess.Popen([self.kluis_path, "archive", "run", "--to", self.destination, *options],
+            destination = self.archiver_destination or self.destination
+            self.archiver = subprocess.Popen([self.kluis_path, "archive", "run", "--to", destination, *options],
                                              env=dict(self.login, **env), stdin=subprocess.DEVNULL, stderr=log)
         if wait:
             self.await_chain(before)
@@ -99,10 +103,18 @@ class Archived(Cluster):
         self.archiver.kill()
         self.archiver.wait()
 
-    def lose_spool(self):
+    def lose_spool(self, keep_marker=False):
         """Gives the stopped archiver a new machine."""
-        for spool in Path("tmp").glob("kluis-archive-*"):
+        for spool in Path("tmp").glob("kluis-archive-*/cluster-*" if keep_marker else "kluis-archive-*"):
             shutil.rmtree(spool)
+
+    def use_fallible_storage(self):
+        """Lets the archiver write through fallible_rclone.py. Other commands read the directory."""
+        os.mkdir("storage")
+        Path("storage/rclone").write_text(f'#!/bin/sh\nexec {sys.executable} -BS {FALLIBLE_RCLONE} "$@"\n')
+        os.chmod("storage/rclone", 0o700)
+        self.login["PATH"] = f"{os.path.abspath('storage')}:{os.environ['PATH']}"
+        self.archiver_destination = f"rclone:far:{self.destination}"
 
     def rows(self):
         return json.loads(self.attempt(f"archive list --from {self.destination} -o json").stdout or "[]")
@@ -129,10 +141,13 @@ class Archived(Cluster):
         self.lose_all_nodes()
         done = self.try_restore(*options, source=source)
         assert done.returncode == 0, done
+        self.serve_restored()
+        return done.stdout
+
+    def serve_restored(self):
         self.env["KLUIS_ENDPOINT"] = self.endpoint(1)
         self.start(1)
         until("the restored node", lambda: self.succeeds("vault list"))
-        return done.stdout
 
     def check_digests(self):
         """Stops the archiver, and compares the replayed state of each group with that of the nodes."""
@@ -150,3 +165,11 @@ class Archived(Cluster):
             return replayed.keys() <= live.keys()
 
         until("a moment without new entries", agree)
+
+
+class TwoRegions(Archived):
+    """Node 3 alone holds the region east, which has group 2."""
+
+    def configuration(self, n, token_sha256):
+        text = super().configuration(n, token_sha256)
+        return text.replace("3\nregion = west", "3\nregion = east") + "[region east]\n"

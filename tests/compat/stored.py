@@ -55,6 +55,8 @@ def check_archive(c, old_moment):
     assert upgrade(c).returncode == 0
     c.set_value("third")
     c.check_digests()
+    assert [row["state"] for row in c.rows()] == ["restorable"], c.rows()
+    assert [row["state"] for row in c.kluis("archive verify --from archive")] == ["unchecked"]
     for options, source, value in ((), "copy", "second"), (("--to", old_moment), None, "first"), ((), None, "third"):
         c.restore(*options, source=source)
         assert c.value() == value, (options, source)

@@ -9,20 +9,14 @@ import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from archived_nodes import Archived, checksum, replace_file, stamp  # noqa: E402
+from archived_nodes import TwoRegions, checksum, replace_file, stamp  # noqa: E402
 from three_nodes import until  # noqa: E402
 
 NOT_FOUND, DENIED, UNAVAILABLE, INVALID, LOCAL_IO = 3, 5, 6, 7, 8
 
 
-class Site(Archived):
-    """Node 3 alone holds the region east."""
-
+class Site(TwoRegions):
     cluster_settings = "shred_within = 10s\n"
-
-    def configuration(self, n, token_sha256):
-        text = super().configuration(n, token_sha256)
-        return text.replace("3\nregion = west", "3\nregion = east") + "[region east]\n"
 
     def write(self, value):
         self.kluis(f"secret set --vault-name team --name database --value {value}")
