@@ -4,10 +4,12 @@
 
 #include "server/recover/restore_file.h"
 
-/* The options of kluisd restore. `to` and `cluster` may be NULL. */
+/* The options of kluisd restore. All texts but `from` may be NULL. */
 struct kl_restore_source {
     const char *from, *to, *cluster;
     const char *cluster_option; /* The name of the option for `cluster`, for messages. */
+    const char *withdrawals;    /* "keep" or "undo". */
+    const char *vault;          /* Limits the withdrawals to those of the vault with this name. */
     bool newest_per_group;
     bool show_digests;
 };
