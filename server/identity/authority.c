@@ -133,6 +133,26 @@ struct gather {
     enum kl_status st;
 };
 
+struct kl_role kl_custom_role(const Kluis__Item__RoleDefinition *r)
+{
+    return (struct kl_role){
+        .id = r->id,
+        .name = r->name,
+        .description = r->description,
+        .actions = (const char *const *)r->actions,
+        .actions_n = r->n_actions,
+        .not_actions = (const char *const *)r->not_actions,
+        .not_actions_n = r->n_not_actions,
+        .data_actions = (const char *const *)r->data_actions,
+        .data_actions_n = r->n_data_actions,
+        .not_data_actions = (const char *const *)r->not_data_actions,
+        .not_data_actions_n = r->n_not_data_actions,
+        .scopes = (const char *const *)r->assignable_scopes,
+        .scopes_n = r->n_assignable_scopes,
+        .coarse = !r->exact_actions,
+    };
+}
+
 /* Fills in the permissions that a custom role grants. A deleted role grants none. */
 static enum kl_status own_grant(const struct kl_view *view, const char *id, struct kl_grant *grant)
 {
@@ -143,20 +163,7 @@ static enum kl_status own_grant(const struct kl_view *view, const char *id, stru
     kl_arena_init(&scratch);
     st = kl_metadata_get(view, &scratch, KL_ITEM_ROLE, id, &e);
     if (st == KL_OK && e.record != NULL) {
-        const Kluis__Item__RoleDefinition *r = e.value;
-        const struct kl_role role = {
-            .actions = (const char *const *)r->actions,
-            .actions_n = r->n_actions,
-            .not_actions = (const char *const *)r->not_actions,
-            .not_actions_n = r->n_not_actions,
-            .data_actions = (const char *const *)r->data_actions,
-            .data_actions_n = r->n_data_actions,
-            .not_data_actions = (const char *const *)r->not_data_actions,
-            .not_data_actions_n = r->n_not_data_actions,
-            .scopes = (const char *const *)r->assignable_scopes,
-            .scopes_n = r->n_assignable_scopes,
-            .coarse = !r->exact_actions,
-        };
+        const struct kl_role role = kl_custom_role(e.value);
 
         kl_role_grant(&role, grant);
     }

@@ -54,6 +54,8 @@ bool kl_who_may(const struct kl_who *who, enum kl_permission permission,
                 const struct kl_resource *resource);
 bool kl_who_could_grant(const struct kl_who *who, enum kl_permission permission,
                         const struct kl_resource *object);
+/* Converts a stored role. The result borrows from it. */
+struct kl_role kl_custom_role(const Kluis__Item__RoleDefinition *r);
 /* Applies kl_role_grant() for a built-in or custom role. A deleted role leaves *grant unchanged. */
 KL_MUST_USE enum kl_status kl_assigned_grant(const struct kl_view *view, const char *role_id,
                                              struct kl_grant *grant);

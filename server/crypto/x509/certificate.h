@@ -111,6 +111,8 @@ KL_MUST_USE enum kl_status kl_certificate_describe(struct kl_bytes der,
 
 /* ---- the rules of a CA (issuance.c) ---- */
 
+/* Returns true if an issuer with these DNS names may sign the name. */
+bool kl_issuance_lists(const char *name, size_t n, char *const *dns_names);
 /* Checks that an issuer with these DNS names may sign a certificate with the policy. The policy's
  * syntax must have been checked. */
 KL_MUST_USE enum kl_status kl_issuance_check(const Kluis__Store__CertificatePolicy *policy,

@@ -17,7 +17,7 @@ static bool matches(const char *name, const char *entry)
            (entry[0] == '*' && label != 0 && strcasecmp(name + label, entry + 1) == 0);
 }
 
-static bool is_listed(const char *name, size_t n, char *const *dns_names)
+bool kl_issuance_lists(const char *name, size_t n, char *const *dns_names)
 {
     for (size_t i = 0; i < n; i++) {
         if (matches(name, dns_names[i])) {
@@ -33,7 +33,8 @@ static enum kl_status check_common_name(const X509_NAME_ENTRY *entry, size_t n,
     unsigned char *utf8 = NULL;
     const int len = ASN1_STRING_to_UTF8(&utf8, X509_NAME_ENTRY_get_data(entry));
     const char *text = (const char *)utf8;
-    const bool listed = len > 0 && strlen(text) == (size_t)len && is_listed(text, n, dns_names);
+    const bool listed =
+        len > 0 && strlen(text) == (size_t)len && kl_issuance_lists(text, n, dns_names);
 
     OPENSSL_free(utf8);
     return listed ? KL_OK
@@ -96,7 +97,7 @@ enum kl_status kl_issuance_check(const Kluis__Store__CertificatePolicy *policy, 
             "an issuer with the provider Kluis signs only DNS names; give an empty list");
     }
     for (size_t i = 0; i < policy->n_dns_names; i++) {
-        if (!is_listed(policy->dns_names[i], n, dns_names)) {
+        if (!kl_issuance_lists(policy->dns_names[i], n, dns_names)) {
             return kl_flaw(flaw, KL_INVALID_ARGUMENT, "dns_names",
                            "%.100s is not among the DNS names of the issuer; change the name, or "
                            "add it to the issuer",

@@ -46,29 +46,9 @@ static Kluis__V1__RoleDefinition *role_message(struct kl_arena *arena, const str
     return to;
 }
 
-static struct kl_role role_of(const Kluis__Item__RoleDefinition *r)
-{
-    return (struct kl_role){
-        .id = r->id,
-        .name = r->name,
-        .description = r->description,
-        .actions = (const char *const *)r->actions,
-        .actions_n = r->n_actions,
-        .not_actions = (const char *const *)r->not_actions,
-        .not_actions_n = r->n_not_actions,
-        .data_actions = (const char *const *)r->data_actions,
-        .data_actions_n = r->n_data_actions,
-        .not_data_actions = (const char *const *)r->not_data_actions,
-        .not_data_actions_n = r->n_not_data_actions,
-        .scopes = (const char *const *)r->assignable_scopes,
-        .scopes_n = r->n_assignable_scopes,
-        .coarse = !r->exact_actions,
-    };
-}
-
 static enum kl_status add_role(void *arg, const struct kl_item *item)
 {
-    const struct kl_role role = role_of((const Kluis__Item__RoleDefinition *)item->value);
+    const struct kl_role role = kl_custom_role((const Kluis__Item__RoleDefinition *)item->value);
     const struct kl_call *call = arg;
     Kluis__V1__RoleListDefinitionsResponse *r = (void *)call->response;
 
@@ -124,7 +104,7 @@ static bool visit_name(void *arg, const void *value, const Kluis__Store__ItemRec
 static enum kl_status check_assignable(struct kl_call *call, const Kluis__Item__RoleDefinition *r,
                                        const struct kl_realm *place)
 {
-    const struct kl_role role = role_of(r);
+    const struct kl_role role = kl_custom_role(r);
 
     if (!kl_role_assignable_at(&role, place)) {
         return kl_call_field(
@@ -361,7 +341,7 @@ static void take_scopes(const Kluis__V1__RoleDefinition *role,
 
     value->assignable_scopes = keep ? old->assignable_scopes : role->assignable_scopes;
     value->n_assignable_scopes = keep ? old->n_assignable_scopes : role->n_assignable_scopes;
-    taken = role_of(value);
+    taken = kl_custom_role(value);
     if (!kl_role_is_scoped(&taken) && (level < KL_LEVEL_12 || taken.scopes_n == 1)) {
         value->n_assignable_scopes = 0;
     }
@@ -445,7 +425,7 @@ enum kl_status kl_plan_role_set_definition(struct kl_call *call, struct kl_plan 
     value.not_data_actions = role->not_data_actions;
     value.n_not_data_actions = role->n_not_data_actions;
     take_scopes(role, old.value, level, &value);
-    kept = role_of(&value);
+    kept = kl_custom_role(&value);
     st = st == KL_OK ? check_stored(call, &kept) : st;
     if (st != KL_OK) {
         return st;

@@ -184,12 +184,10 @@ enum kl_status kl_original_show_policies(struct kl_call *call, struct kl_bytes v
     return KL_OK;
 }
 
-/* Reduces a staged policy to what `now`, which may be NULL, grants too. Sets *changed if it granted
- * more. A policy that is left without permissions loses its id. */
-static enum kl_status narrow_policy(struct kl_arena *arena, Kluis__Store__ItemRecord *staged,
-                                    const Kluis__V1__ShowVaultResponse__Policy *now, bool *changed)
+enum kl_status kl_policy_narrow(struct kl_arena *arena, Kluis__Store__ItemRecord *staged,
+                                const uint64_t *now, bool *changed)
 {
-    const uint64_t gone = now == NULL ? UINT64_MAX : ~now->permission_mask;
+    const uint64_t gone = now == NULL ? UINT64_MAX : ~*now;
     Kluis__Item__AccessPolicy *p = NULL;
     struct kl_bytes packed = {NULL, 0};
     enum kl_status st = kl_item_unpack(arena, staged, &p);
@@ -235,7 +233,8 @@ enum kl_status kl_original_narrow_policies(struct kl_arena *arena,
                (order = strcmp(original->policies[at]->principal_id, item->name)) < 0) {
             at++;
         }
-        st = narrow_policy(arena, item, order == 0 ? original->policies[at] : NULL, &changed);
+        st = kl_policy_narrow(
+            arena, item, order == 0 ? &original->policies[at]->permission_mask : NULL, &changed);
         if (st != KL_OK) {
             return st;
         }

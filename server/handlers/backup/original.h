@@ -42,6 +42,11 @@ struct kl_policy_records {
 KL_MUST_USE enum kl_status kl_policy_records_read(struct kl_call *call, struct kl_bytes vault_id,
                                                   struct kl_policy_records *out);
 
+/* Reduces a policy to the permissions in the mask *now, or to none if `now` is NULL. Sets *changed
+ * if it granted more. A policy that is left without permissions loses its id. */
+KL_MUST_USE enum kl_status kl_policy_narrow(struct kl_arena *arena,
+                                            Kluis__Store__ItemRecord *staged, const uint64_t *now,
+                                            bool *changed);
 /* Sets op->narrowed_policies to those of `staged` that grant more than the original, after reducing
  * them. */
 KL_MUST_USE enum kl_status kl_original_narrow_policies(struct kl_arena *arena,

@@ -71,7 +71,7 @@ static const Kluis__Item__Revocation *value_of(const struct kl_metadata_entry *e
 
 /* ---- looking up revocations ---- */
 
-static bool has_version(const Kluis__Item__Revocation *r, struct kl_bytes id)
+bool kl_revocation_has_version(const Kluis__Item__Revocation *r, struct kl_bytes id)
 {
     bool found = r->versions.len == 0;
 
@@ -94,7 +94,8 @@ static enum kl_status holds(const struct kl_node_view *node, const Kluis__Item__
     uint32_t own_tag = 0;
     enum kl_status st;
 
-    *yes = r->created_ms == s->created_ms && (!copy || has_version(r, s->current_version));
+    *yes = r->created_ms == s->created_ms &&
+           (!copy || kl_revocation_has_version(r, s->current_version));
     if (!*yes || time_ms <= r->revoked_ms) {
         return KL_OK;
     }
@@ -246,7 +247,7 @@ static enum kl_status test_request(const struct kl_node_view *node, const void *
     st = kl_item_unpack(request->arena, request->record, &value);
     *yes = st == KL_OK && ((same_name && strcasecmp(r->vault, request->head->vault) == 0) ||
                            (request->head->time_ms <= r->revoked_ms &&
-                            has_version(r, kl_pb_view(value->version_id))));
+                            kl_revocation_has_version(r, kl_pb_view(value->version_id))));
     return st;
 }
 

@@ -43,6 +43,9 @@ KL_MUST_USE enum kl_status kl_request_revoked(struct kl_call *call,
 KL_MUST_USE enum kl_status kl_staged_revoked(struct kl_call *call, const struct kl_archive *archive,
                                              struct kl_bytes staged_id, bool *yes);
 
+/* Returns true if the version with this id may be one of the purged object. */
+bool kl_revocation_has_version(const Kluis__Item__Revocation *r, struct kl_bytes id);
+
 /*
  * Reads the number that the last command of a restore must carry. Call it inside the read, before
  * revocations are looked up: apply refuses the command if backups were revoked in between.
