@@ -399,6 +399,29 @@ bool kl_keyring_went_back(const Kluis__Store__KeyringRecord *record)
     return record->seal != NULL && is_earlier(record, record->seal->id);
 }
 
+/* A reseal always appends another seal than the new one, so only a restore leaves the current seal
+ * at the end of the list. */
+bool kl_keyring_needs_reseal(const Kluis__Store__KeyringRecord *record)
+{
+    for (size_t i = record->n_earlier_seal_ids; record->seal != NULL && i-- > 0;) {
+        if (record->earlier_seal_ids[i].len == KL_SEAL_ID_LEN) {
+            return kl_bytes_eq(view(record->earlier_seal_ids[i]), view(record->seal->id));
+        }
+    }
+    return false;
+}
+
+enum kl_status kl_keyring_demand_reseal(Kluis__Store__KeyringRecord *record, struct kl_seal *seal)
+{
+    const struct kl_seal_description file = {.seal = seal, .provider = KL_SEAL_FILE};
+    const enum kl_status st = record->seal == NULL ? kl_keyring_describe(record, &file) : KL_OK;
+
+    if (st != KL_OK || kl_keyring_needs_reseal(record)) {
+        return st;
+    }
+    return kl_keyring_note_earlier(record, seal);
+}
+
 enum kl_status kl_keyring_note_exposed(Kluis__Store__KeyringRecord *record)
 {
     return is_earlier(record, record->geography_root_id)
@@ -412,9 +435,9 @@ enum kl_status kl_keyring_note_exposed(Kluis__Store__KeyringRecord *record)
 static bool missed_by_reseal(const Kluis__Store__KeyringRecord *record)
 {
     const size_t n = record->n_older_geography_roots;
+    const size_t reseals = record->n_earlier_seal_ids - kl_keyring_needs_reseal(record);
 
-    return record->seal != NULL && record->n_earlier_seal_ids != 0 &&
-           record->n_retired_geography_ids == 0 &&
+    return record->seal != NULL && reseals != 0 && record->n_retired_geography_ids == 0 &&
            (n == 0 || record->older_geography_roots[n - 1]->replaced_ms < record->seal->since_ms);
 }
 

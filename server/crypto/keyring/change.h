@@ -66,6 +66,11 @@ KL_MUST_USE enum kl_status kl_keyring_note_earlier(Kluis__Store__KeyringRecord *
                                                    const struct kl_seal *replaced);
 /* Returns true if the record's current seal is one that had been replaced earlier. */
 bool kl_keyring_went_back(const Kluis__Store__KeyringRecord *record);
+/* Records that the current seal was replaced after the time to which a cluster is restored. */
+KL_MUST_USE enum kl_status kl_keyring_demand_reseal(Kluis__Store__KeyringRecord *record,
+                                                    struct kl_seal *seal);
+/* Returns true if that was recorded, and no reseal has followed. */
+bool kl_keyring_needs_reseal(const Kluis__Store__KeyringRecord *record);
 /* Records that a replaced seal has protected the current backup key. Needs feature level 12. */
 KL_MUST_USE enum kl_status kl_keyring_note_exposed(Kluis__Store__KeyringRecord *record);
 /* Returns true if that was recorded or the dates show it, and the backup key has not been rotated

@@ -80,6 +80,11 @@ static bool backup_key_is_exposed(struct check *c)
            atomic_load(&c->node->seal.backup_key_is_exposed);
 }
 
+static bool needs_reseal(struct check *c)
+{
+    return atomic_load(&c->node->seal.unsealed) && atomic_load(&c->node->seal.needs_reseal);
+}
+
 static bool set_detail(struct check *c, const char *text)
 {
     (void)snprintf(c->detail, sizeof c->detail, "%.*s", (int)sizeof c->detail - 1, text);
@@ -652,6 +657,9 @@ static const struct kind {
      "Renew the HTTPS certificate, then send SIGHUP to the nodes."},
     {"hsm_failed", KL_SEVERITY_WARNING, NODE_MAY_RESTART, hsm_has_failed, "the HSM has failed",
      "Repair the HSM or its connection. The node tries it again once a minute."},
+    {"seal_replaced", KL_SEVERITY_WARNING, NODE_MAY_RESTART, needs_reseal,
+     "a restore has brought back a seal that had been replaced",
+     "Run kluis operator reseal with a new seal; the old one still makes its holder an Owner."},
     {"backup_key_exposed", KL_SEVERITY_WARNING, NODE_MAY_RESTART, backup_key_is_exposed,
      "vault and object backups are refused, because a reseal could not replace the backup key",
      "Run kluis operator rotate --backup-key."},

@@ -368,6 +368,7 @@ static void take_over(struct kl_seal_manager *w, const Kluis__Store__KeyringReco
     atomic_store(&w->o.state->root_ms, record->roots[record->n_roots - 1]->created_ms);
     atomic_store(&w->o.state->older_roots, record->n_roots - 1);
     atomic_store(&w->o.state->backup_key_is_exposed, kl_keyring_backup_key_is_exposed(record));
+    atomic_store(&w->o.state->needs_reseal, kl_keyring_needs_reseal(record));
     w->asked_us = 0;
     w->said[0] = w->failure[0] = 0;
     kl_dispatch_set_keyring(*w->o.dispatch, ring);

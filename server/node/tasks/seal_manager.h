@@ -25,6 +25,7 @@ struct kl_seal_state {
     /* For metrics: the creation time of the newest root key, and the number of older root keys. */
     atomic_ullong root_ms, older_roots;
     atomic_bool backup_key_is_exposed; /* See kl_keyring_backup_key_is_exposed(). */
+    atomic_bool needs_reseal;          /* See kl_keyring_needs_reseal(). */
     atomic_bool peer_is_new; /* A peer has connected, and may not know that this node is sealed. */
 };
 
