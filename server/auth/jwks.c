@@ -573,3 +573,40 @@ bool kl_jwks_are_disjoint(struct kl_bytes a, struct kl_bytes b)
     ERR_clear_error();
     return disjoint;
 }
+
+static enum kl_status put_json(const json_t *value, struct kl_buf *out)
+{
+    const size_t n = json_dumpb(value, NULL, 0, JSON_COMPACT);
+    uint8_t *text = NULL;
+    const enum kl_status st = n == 0 ? KL_NO_MEMORY : kl_buf_grow(out, n, &text);
+
+    if (st != KL_OK) {
+        return st;
+    }
+    return json_dumpb(value, (char *)text, n, JSON_COMPACT) == n ? KL_OK : KL_NO_MEMORY;
+}
+
+enum kl_status kl_jwks_narrow(struct kl_bytes jwks, struct kl_bytes other, struct kl_buf *out)
+{
+    json_t *set = NULL;
+    enum kl_status st = kl_jwt_json(jwks, &set);
+    json_t *list = json_object_get(set, "keys");
+    const size_t had = json_array_size(list);
+
+    for (size_t i = had; st == KL_OK && i-- > 0;) {
+        json_t *one = json_pack("{s:[O]}", "keys", json_array_get(list, i));
+        struct kl_buf text = KL_BUF(out->max);
+
+        st = put_json(one, &text);
+        if (st == KL_OK && kl_jwks_are_disjoint(kl_buf_bytes(&text), other)) {
+            (void)json_array_remove(list, i);
+        }
+        kl_buf_wipe(&text);
+        json_decref(one);
+    }
+    if (st == KL_OK && json_array_size(list) != had) {
+        st = put_json(set, out);
+    }
+    json_decref(set);
+    return st;
+}

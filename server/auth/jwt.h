@@ -56,6 +56,9 @@ KL_MUST_USE enum kl_status kl_jwks_select(struct kl_bytes jwks, struct kl_buf *o
 bool kl_jwks_has(struct kl_bytes jwks, const char *kid);
 /* Returns true if both JWK sets can be parsed and have no public key in common. */
 bool kl_jwks_are_disjoint(struct kl_bytes a, struct kl_bytes b);
+/* If `other` lacks a public key of `jwks`, appends the set without those keys. */
+KL_MUST_USE enum kl_status kl_jwks_narrow(struct kl_bytes jwks, struct kl_bytes other,
+                                          struct kl_buf *out);
 
 /* ---- tokens ---- */
 

@@ -59,8 +59,12 @@ static const char usage[] =
     "\n"
     "  --to TIME           restore an archive to this time, such as 2026-01-02T14:05:00Z\n"
     "                      (default: the newest time that all its groups have reached)\n"
-    "  --newest-per-group  restore each group's newest state, if one of them lags\n"
-    "  --cluster ID        choose one of several clusters in an archive\n"
+    "  --newest-per-group  restore a group that falls short of that time to its last archived\n"
+    "                      state; without --to, restore the newest state of each group\n"
+    "  --withdrawals keep|undo\n"
+    "                      keep or undo the withdrawals of access after --to, such as a removed\n"
+    "                      credential or a revoked certificate; --check lists them\n"
+    "  --cluster ID        choose one of several clusters in an archive, or a chain by its folder\n"
     "  --replace-nodes     remove the old nodes that FILE does not list\n"
     "  --temporary         create a single node that can run beside the original cluster: it has\n"
     "                      no peers, calls no webhook and runs no schedule\n"
@@ -647,8 +651,17 @@ static enum kl_status run(struct restore *r)
 
 static void audit(struct restore *r)
 {
-    if (kl_node_audit_offline(r->config, "kluisd/Restore", r->source.from, KL_OK, r->err,
-                              sizeof r->err) != KL_OK) {
+    /* A file of kluisd --make-cluster holds the choice that was made when it was written. */
+    const char *choice = r->source.withdrawals != NULL  ? r->source.withdrawals
+                         : r->warnings.settings != NULL ? r->warnings.settings->withdrawals
+                                                        : "";
+    char subject[PATH_LEN];
+
+    (void)snprintf(subject, sizeof subject, "%s%s%s%s",
+                   choice[0] == '\0' ? "" : "withdrawals=", choice, choice[0] == '\0' ? "" : " ",
+                   r->source.from);
+    if (kl_node_audit_offline(r->config, "kluisd/Restore", subject, KL_OK, r->err, sizeof r->err) !=
+        KL_OK) {
         (void)fprintf(stderr,
                       "kluisd restore: the restore is done, but it could not be recorded in the "
                       "audit log: %s\n",
@@ -658,32 +671,35 @@ static void audit(struct restore *r)
 
 /* ---- arguments ---- */
 
+enum {
+    OPT_CONFIG = 256,
+    OPT_FROM,
+    OPT_TO,
+    OPT_CLUSTER,
+    OPT_PER_GROUP,
+    OPT_WITHDRAWALS,
+    OPT_CHECK,
+    OPT_REPLACE_NODES,
+    OPT_TEMPORARY,
+    OPT_HELP
+};
+static const struct option options[] = {
+    {"config", required_argument, NULL, OPT_CONFIG},
+    {"from", required_argument, NULL, OPT_FROM},
+    {"to", required_argument, NULL, OPT_TO},
+    {"cluster", required_argument, NULL, OPT_CLUSTER},
+    {"newest-per-group", no_argument, NULL, OPT_PER_GROUP},
+    {"withdrawals", required_argument, NULL, OPT_WITHDRAWALS},
+    {"check", no_argument, NULL, OPT_CHECK},
+    {"replace-nodes", no_argument, NULL, OPT_REPLACE_NODES},
+    {"temporary", no_argument, NULL, OPT_TEMPORARY},
+    {"help", no_argument, NULL, OPT_HELP},
+    {NULL, 0, NULL, 0},
+};
+
 /* Parses the options. Returns -1 to continue, or the exit code. */
 static int take_options(struct restore *r, int argc, char **argv)
 {
-    enum {
-        OPT_CONFIG = 256,
-        OPT_FROM,
-        OPT_TO,
-        OPT_CLUSTER,
-        OPT_PER_GROUP,
-        OPT_CHECK,
-        OPT_REPLACE_NODES,
-        OPT_TEMPORARY,
-        OPT_HELP
-    };
-    static const struct option options[] = {
-        {"config", required_argument, NULL, OPT_CONFIG},
-        {"from", required_argument, NULL, OPT_FROM},
-        {"to", required_argument, NULL, OPT_TO},
-        {"cluster", required_argument, NULL, OPT_CLUSTER},
-        {"newest-per-group", no_argument, NULL, OPT_PER_GROUP},
-        {"check", no_argument, NULL, OPT_CHECK},
-        {"replace-nodes", no_argument, NULL, OPT_REPLACE_NODES},
-        {"temporary", no_argument, NULL, OPT_TEMPORARY},
-        {"help", no_argument, NULL, OPT_HELP},
-        {NULL, 0, NULL, 0},
-    };
     int id;
 
     while ((id = kl_next_option(argc, argv, options, 0)) != -1) {
@@ -703,8 +719,11 @@ static int take_options(struct restore *r, int argc, char **argv)
         case OPT_PER_GROUP:
             r->source.newest_per_group = true;
             break;
+        case OPT_WITHDRAWALS:
+            r->source.withdrawals = optarg;
+            break;
         case OPT_CHECK:
-            r->check = r->source.show_digests = true;
+            r->check = r->source.check_only = r->source.show_digests = true;
             break;
         case OPT_REPLACE_NODES:
             r->replace_nodes = r->warnings.expects_new_operator = true;

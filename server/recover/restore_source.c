@@ -3,6 +3,7 @@
 
 #include "common/os/os.h"
 #include "server/recover/restore_archive.h"
+#include "server/recover/withdrawals/withdrawals.h"
 
 #include <sys/stat.h>
 #include <unistd.h>
@@ -18,11 +19,13 @@ static enum kl_status open_backup(const struct kl_restore_source *source,
                                   const struct kl_config *config, struct kl_restore_file **out,
                                   struct kl_why *why)
 {
-    if ((source->to != NULL || source->cluster != NULL || source->newest_per_group) &&
+    if ((source->to != NULL || source->cluster != NULL || source->newest_per_group ||
+         source->withdrawals != NULL) &&
         access(source->from, F_OK) == 0) {
-        (void)kl_explain(
-            why, "--to, %s and --newest-per-group need an archive, but %s is a single backup",
-            source->cluster_option, source->from);
+        (void)kl_explain(why,
+                         "--to, %s, --withdrawals and --newest-per-group need an archive, but %s "
+                         "is a single backup",
+                         source->cluster_option, source->from);
         return KL_INVALID_ARGUMENT;
     }
     return kl_restore_file_open(source->from, config, out, why->text, sizeof why->text);
@@ -58,6 +61,25 @@ static enum kl_status explained(enum kl_status st, struct kl_why *why)
     return st;
 }
 
+static enum kl_status load_archive(const struct kl_restore_source *source,
+                                   const struct kl_config *config, struct kl_restored_state *out,
+                                   struct kl_why *why)
+{
+    const char *choice = source->withdrawals;
+    enum kl_status st;
+
+    if (choice != NULL && strcmp(choice, "keep") != 0 && strcmp(choice, "undo") != 0) {
+        (void)kl_explain(why, "--withdrawals must be keep or undo");
+        return KL_INVALID_ARGUMENT;
+    }
+    st = kl_restore_archive(source, config, out, why);
+    if (st != KL_OK) {
+        return st;
+    }
+    why->text[0] = '\0';
+    return kl_withdrawals_decide(source, config, out, why);
+}
+
 enum kl_status kl_restore_source_load(const struct kl_restore_source *source,
                                       const struct kl_config *config, struct kl_restored_state *out,
                                       struct kl_why *why)
@@ -67,7 +89,7 @@ enum kl_status kl_restore_source_load(const struct kl_restore_source *source,
     *out = (struct kl_restored_state){};
     why->text[0] = '\0';
     if (is_archive(source->from)) {
-        return explained(kl_restore_archive(source, config, out, why), why);
+        return explained(load_archive(source, config, out, why), why);
     }
     st = open_backup(source, config, &out->file, why);
     return st == KL_OK ? explained(load_backup(source->from, out, why), why) : st;

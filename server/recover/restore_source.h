@@ -12,6 +12,7 @@ struct kl_restore_source {
     const char *vault;          /* Limits the withdrawals to those of the vault with this name. */
     bool newest_per_group;
     bool show_digests;
+    bool check_only; /* Lists the withdrawals without demanding a choice. */
 };
 
 /* Works like kl_restore_file_open(). For an archive, it prints what it finds, replays it and prints

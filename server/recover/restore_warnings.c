@@ -2,6 +2,7 @@
 #include "server/recover/restore_warnings.h"
 
 #include "common/alloc.h"
+#include "common/os/datetime.h"
 #include "server/core/records/store_keys.h"
 #include "server/recover/saved_cluster.h"
 
@@ -187,10 +188,16 @@ static void print_differences(const struct kl_restore_warnings *w, const struct 
 
 static void print_authorities(const struct kl_restore_warnings *w)
 {
-    const char *heading = WARNING "these CAs lack the revocations that were made since the backup; "
-                                  "find them in the old nodes' audit logs, and repeat them with "
-                                  "kluis certificate revoke --serial:\n";
+    const uint64_t until_ms = w->settings == NULL ? 0 : w->settings->revocations_until_ms;
+    const struct kl_exact_time until = kl_exact_time(until_ms);
+    char text[256];
+    const char *heading = text;
 
+    (void)snprintf(
+        text, sizeof text,
+        WARNING "these CAs lack any revocations that were made since %s; find them in the "
+                "old nodes' audit logs, and repeat them with kluis certificate revoke --serial:\n",
+        until_ms == 0 ? "the backup" : until.text);
     for (size_t i = 0; i < w->cas_n; i++) {
         /* A CA without a vault belongs to a purged vault or to an unfinished restore. */
         if (w->cas[i].vault[0] != '\0') {

@@ -74,7 +74,7 @@ static const char usage[] =
     "archive,\n"
     "                              and also the nodes unless --node names the new ones\n"
     "  --seal FILE                 the seal of the backup; omit it to enter shares\n"
-    "  --to TIME, --restore-cluster ID, --newest-per-group\n"
+    "  --to TIME, --restore-cluster ID, --newest-per-group, --withdrawals keep|undo\n"
     "                              select a state of an archive; see kluisd restore --help\n"
     "  --temporary                 restore into one node in DIR, which can run beside the real\n"
     "                              cluster, for example to bring back a purged vault\n"
@@ -164,6 +164,8 @@ static enum kl_status take_option(struct job *j, int id)
         return take_once(j, "to", &j->source.to);
     case 'C':
         return take_once(j, "restore-cluster", &j->source.cluster);
+    case 'W':
+        return take_once(j, "withdrawals", &j->source.withdrawals);
     case 'N':
         j->source.newest_per_group = true;
         return KL_OK;
@@ -203,8 +205,9 @@ static const char *wrong_combination(const struct job *j)
     const struct kl_restore_source *s = &j->source;
 
     if (s->from == NULL && (j->seal != NULL || s->to != NULL || s->cluster != NULL ||
-                            s->newest_per_group || l->temporary)) {
-        return "--seal, --to, --restore-cluster, --newest-per-group and --temporary need "
+                            s->newest_per_group || s->withdrawals != NULL || l->temporary)) {
+        return "--seal, --to, --restore-cluster, --withdrawals, --newest-per-group and --temporary "
+               "need "
                "--restore-from";
     }
     if (s->from != NULL && (l->geography != NULL || j->pairs_n != 0)) {
@@ -234,6 +237,7 @@ static enum kl_status read_arguments(struct job *j, int argc, char **argv)
         {"to", required_argument, NULL, 't'},
         {"restore-cluster", required_argument, NULL, 'C'},
         {"newest-per-group", no_argument, NULL, 'N'},
+        {"withdrawals", required_argument, NULL, 'W'},
         {"temporary", no_argument, NULL, 'T'},
         {NULL, 0, NULL, 0},
     };

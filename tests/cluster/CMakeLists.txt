@@ -109,7 +109,7 @@ foreach(script
     audit/audit_search
     backup/archive backup/archive_moves backup/later_recovery
     backup/backup_status backup/last_copy backup/lost_reseal backup/names backup/rebuild backup/restores
-    backup/rollback backup/rollback_model
+    backup/rollback backup/rollback_model backup/withdrawals
     certificates/ca_change certificates/certificate_chains certificates/revocation certificates/revocation_model
     client/agent client/forwarding client/libcurl client/routing
     events/webhooks

@@ -1,0 +1,242 @@
+/* Matches the vaults of both states, and compares their settings, firewalls, access policies and
+ * webhooks. */
+#include "server/recover/withdrawals/comparison.h"
+
+#include "server/handlers/backup/original.h"
+#include "server/handlers/vaults/firewall.h"
+
+#include <strings.h>
+
+/* ---- settings ---- */
+
+static void compare_settings(struct kl_comparison *c, Kluis__Store__VaultRecord *then,
+                             const Kluis__Store__VaultRecord *later)
+{
+    if (then->role_based != later->role_based &&
+        kl_withdrawn(c, "vault %s: switched from %s", then->name,
+                     later->role_based ? "access policies to RBAC" : "RBAC to access policies")) {
+        then->role_based = later->role_based;
+    }
+    if (!then->purge_protection && later->purge_protection &&
+        kl_withdrawn(c, "vault %s: purge protection turned on", then->name)) {
+        then->purge_protection = true;
+    }
+    if (then->purge_approvals < later->purge_approvals &&
+        kl_withdrawn(c, "vault %s: approvals for a purge raised to %u", then->name,
+                     (unsigned)later->purge_approvals)) {
+        then->purge_approvals = later->purge_approvals;
+    }
+    if (then->version_deletion && !later->version_deletion &&
+        kl_withdrawn(c, "vault %s: deletion of versions turned off", then->name)) {
+        then->version_deletion = false;
+    }
+}
+
+static void compare_firewall(struct kl_comparison *c, Kluis__Store__VaultRecord *then,
+                             const Kluis__Store__VaultRecord *later)
+{
+    const struct kl_original original = {.vault = later};
+    const Kluis__Store__Firewall *old = then->firewall, *now = later->firewall;
+    struct kl_ip_rule rule;
+    bool keep = false;
+
+    if (!kl_firewall_is_closed(now)) {
+        return;
+    }
+    if (kl_firewall_is_disabled(now) && !kl_firewall_is_disabled(old)) {
+        keep = kl_withdrawn(c, "vault %s: public network access disabled", then->name);
+    }
+    if (kl_firewall_is_closed(old) && kl_firewall_has_bypass(then) &&
+        !kl_firewall_has_bypass(later)) {
+        keep = kl_withdrawn(c, "vault %s: firewall bypass turned off", then->name);
+    }
+    if (kl_firewall_denies(now) && !kl_firewall_denies(old)) {
+        keep = kl_withdrawn(c, "vault %s: firewall set to deny by default", then->name);
+    } else if (kl_firewall_denies(now)) {
+        for (struct kl_bytes rest = kl_pb_view(old->ip_rules); kl_ip_rule_next(&rest, &rule);) {
+            if (!kl_ip_rules_cover(kl_pb_view(now->ip_rules), &rule.range)) {
+                keep = kl_withdrawn(c, "vault %s: firewall rule %.*s removed or narrowed",
+                                    then->name, (int)rule.text.len, (const char *)rule.text.ptr);
+            }
+        }
+    }
+    if (keep) {
+        (void)kl_compare_ok(
+            c, kl_original_narrow_firewall(&c->arena, &original, then->firewall, &then->firewall));
+    }
+}
+
+static void compare_record(struct kl_comparison *c, const struct kl_owner *owner)
+{
+    Kluis__Store__VaultRecord *vault = owner->then.vault;
+    const struct kl_key key = kl_key_vault(vault->name);
+    const size_t listed = c->listed;
+
+    compare_settings(c, vault, owner->later.vault);
+    compare_firewall(c, vault, owner->later.vault);
+    if (c->keep && c->listed != listed) {
+        /* A form that was filled in before the withdrawal must not match the vault's ETag. */
+        vault->revision = owner->later.vault->revision;
+        (void)kl_compare_ok(
+            c, kl_scratch_put(c->restored->state, owner->group, kl_key_bytes(&key), &vault->base));
+    }
+}
+
+/* ---- items ---- */
+
+static void compare_policy(struct kl_comparison *c, const struct kl_item_pair *item)
+{
+    const Kluis__Item__AccessPolicy *then = item->then.value, *later = item->later.value;
+    Kluis__Store__ItemRecord narrowed = *item->then.record;
+    Kluis__Item__AccessPolicy *both = NULL;
+    struct kl_item_pair revision;
+    bool changed = false;
+
+    if (!kl_compare_ok(c, kl_policy_narrow(&c->arena, &narrowed,
+                                           later == NULL ? NULL : &later->permission_mask,
+                                           &changed)) ||
+        !changed ||
+        !kl_withdrawn(c, "vault %s: access policy of %s %s%s", item->owner->then.vault->name,
+                      kl_compare_holder(c, item->name), later == NULL ? "removed" : "lost ",
+                      later == NULL ? ""
+                                    : kl_compare_permissions(c, then->permission_mask &
+                                                                    ~later->permission_mask))) {
+        return;
+    }
+    if (narrowed.item_id.len != 0) {
+        (void)kl_compare_ok(c, kl_item_unpack(&c->arena, &narrowed, &both));
+    }
+    kl_correct_item(c, item, both);
+    revision = kl_compare_item(c, item->owner, KL_ITEM_POLICIES, "");
+    kl_correct_item(c, &revision, revision.then.value);
+}
+
+/* A webhook that was created again has a new id, and the old one's secret may have leaked. */
+static void compare_webhook(struct kl_comparison *c, const struct kl_item_pair *item)
+{
+    const Kluis__Store__VaultRecord *vault = item->owner->then.vault;
+    Kluis__Store__ItemRecord gone = KLUIS__STORE__ITEM_RECORD__INIT;
+    Kluis__Log__ItemsChange__Change change = KLUIS__LOG__ITEMS_CHANGE__CHANGE__INIT;
+    Kluis__Log__ItemsChange__Change *changes = &change;
+    Kluis__Log__ItemsChange op = KLUIS__LOG__ITEMS_CHANGE__INIT;
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+
+    if ((item->later.record != NULL && kl_bytes_eq(kl_pb_view(item->then.record->item_id),
+                                                   kl_pb_view(item->later.record->item_id))) ||
+        !kl_withdrawn(c, "vault %s: webhook %s %s", vault->name, item->name,
+                      item->later.record == NULL ? "removed" : "replaced")) {
+        return;
+    }
+    gone.kind = KL_ITEM_WEBHOOK;
+    gone.name = item->then.record->name;
+    change.item = &gone;
+    change.any = true;
+    op.vault = vault->name;
+    op.vault_id = vault->vault_id;
+    op.changes = &changes;
+    op.n_changes = 1;
+    command.op_case = KLUIS__LOG__COMMAND__OP_ITEMS_CHANGE;
+    command.items_change = &op;
+    kl_correct_vault(c, item->owner, &command);
+}
+
+/* ---- matching ---- */
+
+static enum kl_vault_fate find_in_group(struct kl_comparison *c, uint32_t group, const char *name,
+                                        struct kl_bytes claim_id, struct kl_owner_state *out)
+{
+    struct kl_scratch_cluster *later = c->restored->later.state;
+    const struct kl_key outbox = kl_key_outbox(claim_id);
+    struct kl_buf purged = KL_BUF(KL_RECORD_MAX);
+    Kluis__Store__VaultRecord *vault = NULL;
+    struct kl_view view;
+    bool is_purged;
+
+    if (group >= KL_GROUPS_MAX || !later->groups[group].present ||
+        !kl_compare_ok(c, kl_scratch_view(later, (uint16_t)group, &view))) {
+        return KL_VAULT_UNKNOWN;
+    }
+    if (kl_compare_found(c, kl_core_vault(&view, &c->arena, name, KL_WANT_ANY, &vault)) &&
+        kl_bytes_eq(kl_vault_claim_id(vault), claim_id)) {
+        *out = (struct kl_owner_state){view, kl_pb_view(vault->vault_id), vault};
+        return KL_VAULT_EXISTS;
+    }
+    is_purged = kl_compare_found(c, view.get(view.ctx, kl_key_bytes(&outbox), &purged));
+    kl_buf_wipe(&purged);
+    return is_purged ? KL_VAULT_PURGED : KL_VAULT_UNKNOWN;
+}
+
+enum kl_vault_fate kl_compare_find_vault(struct kl_comparison *c, const char *name,
+                                         struct kl_bytes claim_id, struct kl_owner_state *out)
+{
+    Kluis__Store__ClaimRecord *claim = NULL;
+
+    if (!kl_compare_found(c, kl_core_claim(&c->metadata.later.view, &c->arena, name, &claim)) ||
+        !kl_bytes_eq(kl_pb_view(claim->vault_id), claim_id)) {
+        return KL_VAULT_PURGED;
+    }
+    return find_in_group(c, claim->group, name, claim_id, out);
+}
+
+static void compare_vault(struct kl_comparison *c, struct kl_owner *owner)
+{
+    const Kluis__Store__VaultRecord *vault = owner->then.vault;
+
+    switch (kl_compare_find_vault(c, vault->name, kl_vault_claim_id(vault), &owner->later)) {
+    case KL_VAULT_EXISTS:
+        compare_record(c, owner);
+        kl_compare_items(c, owner, KL_ITEM_POLICY, compare_policy);
+        if (c->vault == NULL) { /* The backup of a vault has no webhooks. */
+            kl_compare_items(c, owner, KL_ITEM_WEBHOOK, compare_webhook);
+        }
+        kl_compare_certificates(c, owner);
+        break;
+    case KL_VAULT_PURGED:
+        (void)fprintf(stderr,
+                      "kluisd restore: warning: the vault %s was purged later, so any earlier "
+                      "changes to its access policies, firewall and revoked certificates are "
+                      "unknown; check them after the restore\n",
+                      vault->name);
+        break;
+    case KL_VAULT_UNKNOWN:
+        c->unknown_vaults++;
+        (void)printf("the later state of the vault %s cannot be read\n", vault->name);
+        break;
+    }
+    kl_compare_revoked_objects(c, owner);
+}
+
+struct scan {
+    struct kl_comparison *c;
+    uint16_t group;
+    struct kl_view view;
+};
+
+static bool visit_vault(void *arg, const Kluis__Store__VaultRecord *vault)
+{
+    const struct scan *s = arg;
+    struct kl_comparison *c = s->c;
+    const struct kl_arena_mark mark = kl_arena_mark(&c->arena);
+    struct kl_owner owner = {s->group, {s->view, kl_pb_view(vault->vault_id), NULL}, {}};
+
+    if ((c->vault == NULL || strcasecmp(c->vault, vault->name) == 0) &&
+        kl_compare_ok(
+            c, kl_core_vault(&s->view, &c->arena, vault->name, KL_WANT_ANY, &owner.then.vault))) {
+        compare_vault(c, &owner);
+    }
+    kl_arena_rewind(&c->arena, mark);
+    return c->st == KL_OK;
+}
+
+void kl_compare_vaults(struct kl_comparison *c)
+{
+    for (uint16_t group = 1; group < KL_GROUPS_MAX; group++) {
+        struct scan s = {.c = c, .group = group};
+
+        if (c->restored->state->groups[group].present &&
+            kl_compare_ok(c, kl_scratch_view(c->restored->state, group, &s.view)) &&
+            kl_compare_ok(c, kl_core_vaults(&s.view, KL_WANT_LIVE, "", visit_vault, &s))) {
+            (void)kl_compare_ok(c, kl_core_vaults(&s.view, KL_WANT_DELETED, "", visit_vault, &s));
+        }
+    }
+}

@@ -1,0 +1,24 @@
+/*
+ * Keeps a restore to an earlier time from reviving access without the operator's choice.
+ *
+ * A withdrawal is anything that gives less access in the archive's newest state than in the restored
+ * one. No choice is always right, because an intruder may be the one who removed the access. "keep"
+ * reduces the restored state to the access that both states give, and "undo" leaves it as it was.
+ *
+ * Only the two states are compared. Changes in a vault that was purged afterwards are therefore
+ * unknown, and the restore names each such vault.
+ */
+#ifndef KL_RECOVER_WITHDRAWALS_H
+#define KL_RECOVER_WITHDRAWALS_H
+
+#include "server/recover/restore_archive.h"
+
+/* Prints the withdrawals, and applies source->withdrawals to restored->state. Returns
+ * KL_INVALID_ARGUMENT if the operator must still choose, or if `config` has a static token whose
+ * withdrawal is to be kept. A failure of the temporary stores may leave `why` empty. */
+KL_MUST_USE enum kl_status kl_withdrawals_decide(const struct kl_restore_source *source,
+                                                 const struct kl_config *config,
+                                                 struct kl_restored_state *restored,
+                                                 struct kl_why *why);
+
+#endif
