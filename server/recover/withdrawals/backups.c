@@ -9,7 +9,7 @@
 
 /* ---- the revocations ---- */
 
-static void compare_revocation(struct kl_comparison *c, const struct kl_item_pair *item)
+static void compare_revocation(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
     const Kluis__Item__Revocation *then = item->then.value, *later = item->later.value;
 
@@ -24,7 +24,7 @@ static void compare_revocation(struct kl_comparison *c, const struct kl_item_pai
 
 static bool copy_revocation(void *arg, const Kluis__Store__ItemRecord *record)
 {
-    struct kl_comparison *c = arg;
+    struct kl_state_pair *c = arg;
 
     return kl_compare_ok(c, kl_item_unpack(&c->arena, record, &c->revocations[c->revocations_n++]));
 }
@@ -35,7 +35,7 @@ static int by_name(const void *a, const void *b)
                       (*(const Kluis__Item__Revocation *const *)b)->name);
 }
 
-void kl_compare_revocations(struct kl_comparison *c)
+void kl_compare_revocations(struct kl_state_pair *c)
 {
     kl_compare_later_items(c, &c->metadata, KL_ITEM_REVOCATION, compare_revocation);
     c->revocations = kl_compare_pointers(c, c->revocations_n);
@@ -67,7 +67,7 @@ static bool applies(const Kluis__Item__Revocation *r, const struct candidate *to
             kl_revocation_has_version(r, kl_pb_view(to->version_id)));
 }
 
-static bool is_revoked(const struct kl_comparison *c, const struct candidate *candidate)
+static bool is_revoked(const struct kl_state_pair *c, const struct candidate *candidate)
 {
     size_t first = 0;
 
@@ -92,8 +92,8 @@ static bool is_revoked(const struct kl_comparison *c, const struct candidate *ca
 /* ---- the objects ---- */
 
 struct scan {
-    struct kl_comparison *c;
-    const struct kl_owner *owner;
+    struct kl_state_pair *c;
+    const struct kl_owner_pair *owner;
     uint32_t kind;
 };
 
@@ -163,7 +163,7 @@ static bool visit_request(void *arg, const void *value, const Kluis__Store__Item
     return s->c->st == KL_OK;
 }
 
-void kl_compare_revoked_objects(struct kl_comparison *c, const struct kl_owner *vault)
+void kl_compare_revoked_objects(struct kl_state_pair *c, const struct kl_owner_pair *vault)
 {
     const struct kl_owner_state *in = &vault->then;
     struct scan s = {c, vault, KL_KIND_SECRET};

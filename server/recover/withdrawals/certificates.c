@@ -21,7 +21,7 @@ static int by_serial(const void *a, const void *b)
                   ((const struct kl_crl_entry *)b)->serial, KL_SERIAL_LEN);
 }
 
-static struct entries read_entries(struct kl_comparison *c, const Kluis__Item__Crls *crls)
+static struct entries read_entries(struct kl_state_pair *c, const Kluis__Item__Crls *crls)
 {
     struct entries e = {};
     size_t max = crls->n_inherited;
@@ -73,7 +73,7 @@ static size_t count_new_compromised(const Kluis__Item__Crls *then, const Kluis__
 /* No revocation can be taken back, so the later item has every entry that is still needed. Taking it
  * whole also continues the numbers of the lists. The restore makes the CA sign at once, which merges
  * the lists of all keys. */
-static void compare_crls(struct kl_comparison *c, const struct kl_item_pair *item)
+static void compare_crls(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
     static const Kluis__Item__Crls none = KLUIS__ITEM__CRLS__INIT;
     const struct kl_owner_state *vault = &item->owner->then;
@@ -112,7 +112,7 @@ static void compare_crls(struct kl_comparison *c, const struct kl_item_pair *ite
 
 /* Two entries are either apart or nested, so both issuers sign the entries of each that the other
  * one covers. */
-static void compare_names(struct kl_comparison *c, const struct kl_item_pair *item)
+static void compare_names(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
     Kluis__Item__Issuer *then = item->then.value;
     const Kluis__Item__Issuer *later = item->later.value;
@@ -141,7 +141,7 @@ static void compare_names(struct kl_comparison *c, const struct kl_item_pair *it
     then->n_dns_names = n;
 }
 
-static uint64_t lifetime_ms(struct kl_comparison *c, const Kluis__Item__Issuer *issuer)
+static uint64_t lifetime_ms(struct kl_state_pair *c, const Kluis__Item__Issuer *issuer)
 {
     Kluis__Store__Span span;
 
@@ -153,7 +153,7 @@ static uint64_t lifetime_ms(struct kl_comparison *c, const Kluis__Item__Issuer *
 }
 
 /* Only an issuer with a CA of the vault gives access to anything. */
-static void compare_issuer(struct kl_comparison *c, const struct kl_item_pair *item)
+static void compare_issuer(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
     Kluis__Item__Issuer *then = item->then.value;
     const Kluis__Item__Issuer *later = item->later.value;
@@ -186,7 +186,7 @@ static void compare_issuer(struct kl_comparison *c, const struct kl_item_pair *i
 
 /* ---- authorities ---- */
 
-static bool is_disabled(struct kl_comparison *c, const struct kl_owner_state *in,
+static bool is_disabled(struct kl_state_pair *c, const struct kl_owner_state *in,
                         const Kluis__Store__ObjectRecord *ca, ProtobufCBinaryData version_id)
 {
     Kluis__Store__VersionRecord *version = NULL;
@@ -196,7 +196,7 @@ static bool is_disabled(struct kl_comparison *c, const struct kl_owner_state *in
            !version->meta->attributes->enabled;
 }
 
-static void compare_authority(struct kl_comparison *c, const struct kl_owner *owner,
+static void compare_authority(struct kl_state_pair *c, const struct kl_owner_pair *owner,
                               const char *name, const Kluis__Store__ObjectRecord *then)
 {
     Kluis__Log__ObjectUpdate op = KLUIS__LOG__OBJECT_UPDATE__INIT;
@@ -222,8 +222,8 @@ static void compare_authority(struct kl_comparison *c, const struct kl_owner *ow
 }
 
 struct scan {
-    struct kl_comparison *c;
-    const struct kl_owner *owner;
+    struct kl_state_pair *c;
+    const struct kl_owner_pair *owner;
 };
 
 static bool visit_certificate(void *arg, const char *name, const Kluis__Store__ObjectRecord *object)
@@ -238,7 +238,7 @@ static bool visit_certificate(void *arg, const char *name, const Kluis__Store__O
     return s->c->st == KL_OK;
 }
 
-void kl_compare_certificates(struct kl_comparison *c, const struct kl_owner *vault)
+void kl_compare_certificates(struct kl_state_pair *c, const struct kl_owner_pair *vault)
 {
     struct scan s = {c, vault};
 

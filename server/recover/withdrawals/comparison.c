@@ -6,7 +6,7 @@
 
 #include <stdarg.h>
 
-bool kl_compare_ok(struct kl_comparison *c, enum kl_status st)
+bool kl_compare_ok(struct kl_state_pair *c, enum kl_status st)
 {
     if (c->st == KL_OK) {
         c->st = c->arena.no_memory ? KL_NO_MEMORY : st;
@@ -14,12 +14,12 @@ bool kl_compare_ok(struct kl_comparison *c, enum kl_status st)
     return c->st == KL_OK;
 }
 
-bool kl_compare_found(struct kl_comparison *c, enum kl_status st)
+bool kl_compare_found(struct kl_state_pair *c, enum kl_status st)
 {
     return st != KL_NOT_FOUND && st != KL_VAULT_NOT_FOUND && kl_compare_ok(c, st);
 }
 
-bool kl_withdrawn(struct kl_comparison *c, const char *format, ...)
+bool kl_withdrawn(struct kl_state_pair *c, const char *format, ...)
 {
     struct kl_why raw, line;
     va_list arguments;
@@ -39,7 +39,7 @@ bool kl_withdrawn(struct kl_comparison *c, const char *format, ...)
     return c->keep;
 }
 
-void *kl_compare_pointers(struct kl_comparison *c, size_t n)
+void *kl_compare_pointers(struct kl_state_pair *c, size_t n)
 {
     void *array = kl_arena_array(&c->arena, n, sizeof(void *));
 
@@ -48,7 +48,7 @@ void *kl_compare_pointers(struct kl_comparison *c, size_t n)
 
 /* ---- items ---- */
 
-static struct kl_metadata_entry read_item(struct kl_comparison *c, const struct kl_owner_state *in,
+static struct kl_metadata_entry read_item(struct kl_state_pair *c, const struct kl_owner_state *in,
                                           enum kl_item_kind kind, const char *name)
 {
     struct kl_metadata_entry e = {};
@@ -60,7 +60,7 @@ static struct kl_metadata_entry read_item(struct kl_comparison *c, const struct 
     return (struct kl_metadata_entry){};
 }
 
-struct kl_item_pair kl_compare_item(struct kl_comparison *c, const struct kl_owner *owner,
+struct kl_item_pair kl_compare_item(struct kl_state_pair *c, const struct kl_owner_pair *owner,
                                     enum kl_item_kind kind, const char *name)
 {
     return (struct kl_item_pair){owner, kind, name, read_item(c, &owner->then, kind, name),
@@ -68,8 +68,8 @@ struct kl_item_pair kl_compare_item(struct kl_comparison *c, const struct kl_own
 }
 
 struct scan {
-    struct kl_comparison *c;
-    const struct kl_owner *owner;
+    struct kl_state_pair *c;
+    const struct kl_owner_pair *owner;
     kl_item_pair_fn fn;
 };
 
@@ -91,13 +91,13 @@ static void scan_items(struct scan s, const struct kl_owner_state *in, enum kl_i
     (void)kl_compare_ok(s.c, kl_core_items(&in->view, in->id, kind, "", visit_item, &s));
 }
 
-void kl_compare_items(struct kl_comparison *c, const struct kl_owner *owner, enum kl_item_kind kind,
-                      kl_item_pair_fn fn)
+void kl_compare_items(struct kl_state_pair *c, const struct kl_owner_pair *owner,
+                      enum kl_item_kind kind, kl_item_pair_fn fn)
 {
     scan_items((struct scan){c, owner, fn}, &owner->then, kind);
 }
 
-void kl_compare_later_items(struct kl_comparison *c, const struct kl_owner *owner,
+void kl_compare_later_items(struct kl_state_pair *c, const struct kl_owner_pair *owner,
                             enum kl_item_kind kind, kl_item_pair_fn fn)
 {
     scan_items((struct scan){c, owner, fn}, &owner->later, kind);
@@ -105,7 +105,7 @@ void kl_compare_later_items(struct kl_comparison *c, const struct kl_owner *owne
 
 /* ---- corrections ---- */
 
-void kl_correct_item(struct kl_comparison *c, const struct kl_item_pair *item, const void *value)
+void kl_correct_item(struct kl_state_pair *c, const struct kl_item_pair *item, const void *value)
 {
     const struct kl_key key = kl_key_item(item->owner->then.id, item->kind, item->name);
     Kluis__Store__ItemRecord record;
@@ -128,7 +128,7 @@ void kl_correct_item(struct kl_comparison *c, const struct kl_item_pair *item, c
                                           kl_key_bytes(&key), value == NULL ? NULL : &record.base));
 }
 
-void kl_correct_vault(struct kl_comparison *c, const struct kl_owner *owner,
+void kl_correct_vault(struct kl_state_pair *c, const struct kl_owner_pair *owner,
                       const Kluis__Log__Command *command)
 {
     struct kl_scratch_cluster *state = c->restored->state;
@@ -149,7 +149,7 @@ void kl_correct_vault(struct kl_comparison *c, const struct kl_owner *owner,
 
 /* ---- words ---- */
 
-const char *kl_compare_holder(struct kl_comparison *c, const char *id)
+const char *kl_compare_holder(struct kl_state_pair *c, const char *id)
 {
     const Kluis__Item__Principal *p = read_item(c, &c->metadata.then, KL_ITEM_PRINCIPAL, id).value;
     const Kluis__Item__PrincipalGroup *group =
@@ -168,7 +168,7 @@ const char *kl_compare_holder(struct kl_comparison *c, const char *id)
     return kl_arena_text(&c->arena, text.text);
 }
 
-const char *kl_compare_permissions(struct kl_comparison *c, uint64_t mask)
+const char *kl_compare_permissions(struct kl_state_pair *c, uint64_t mask)
 {
     struct kl_why text = {""};
 

@@ -8,14 +8,14 @@
 /* ---- tokens ---- */
 
 /* The metadata leader makes a new signing key when it finds none. */
-static void drop_signing_key(struct kl_comparison *c, const struct kl_item_pair *item)
+static void drop_signing_key(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
     if (strncmp(item->name, "sign/", strlen("sign/")) == 0) {
         kl_correct_item(c, item, NULL);
     }
 }
 
-static void replace_ticket_key(struct kl_comparison *c, const Kluis__Store__KeyringRecord *record)
+static void replace_ticket_key(struct kl_state_pair *c, const Kluis__Store__KeyringRecord *record)
 {
     struct kl_scratch_cluster *state = c->restored->state;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
@@ -35,7 +35,7 @@ static void replace_ticket_key(struct kl_comparison *c, const Kluis__Store__Keyr
 }
 
 /* Only a revocation replaces the key of the tickets. A signing key also goes when it is old. */
-static void compare_token_keys(struct kl_comparison *c, const Kluis__Store__KeyringRecord *record)
+static void compare_token_keys(struct kl_state_pair *c, const Kluis__Store__KeyringRecord *record)
 {
     const struct kl_item_pair item = kl_compare_item(c, &c->metadata, KL_ITEM_KEY, "tickets");
     const Kluis__Item__ClusterKey *then = item.then.value, *later = item.later.value;
@@ -51,7 +51,7 @@ static void compare_token_keys(struct kl_comparison *c, const Kluis__Store__Keyr
 /* ---- backup keys ---- */
 
 /* Lists the key if the later keyring lacks it, and returns true if it must then be retired. */
-static bool is_retired(struct kl_comparison *c, const Kluis__Store__KeyringRecord *later,
+static bool is_retired(struct kl_state_pair *c, const Kluis__Store__KeyringRecord *later,
                        ProtobufCBinaryData id)
 {
     char text[KL_ID_HEX_LEN + 1];
@@ -67,7 +67,7 @@ static bool is_retired(struct kl_comparison *c, const Kluis__Store__KeyringRecor
     return kl_withdrawn(c, "backup key %s retired", text);
 }
 
-static void retire(struct kl_comparison *c, Kluis__Store__KeyringRecord *record, size_t i)
+static void retire(struct kl_state_pair *c, Kluis__Store__KeyringRecord *record, size_t i)
 {
     const ProtobufCBinaryData id =
         kl_arena_bytes(&c->arena, kl_pb_view(record->older_geography_roots[i]->id));
@@ -75,7 +75,7 @@ static void retire(struct kl_comparison *c, Kluis__Store__KeyringRecord *record,
     (void)kl_compare_ok(c, kl_keyring_drop_geography(record, kl_pb_view(id)));
 }
 
-static void compare_backup_keys(struct kl_comparison *c, Kluis__Store__KeyringRecord *record)
+static void compare_backup_keys(struct kl_state_pair *c, Kluis__Store__KeyringRecord *record)
 {
     struct kl_scratch_cluster *state = c->restored->state;
     const struct kl_key key = kl_key_keyring();
@@ -101,7 +101,7 @@ static void compare_backup_keys(struct kl_comparison *c, Kluis__Store__KeyringRe
     }
 }
 
-void kl_compare_keys(struct kl_comparison *c)
+void kl_compare_keys(struct kl_state_pair *c)
 {
     Kluis__Store__KeyringRecord *record = NULL;
 

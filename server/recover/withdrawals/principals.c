@@ -25,14 +25,14 @@ static bool name_survives(const struct kl_item_pair *item)
 }
 
 /* The withdrawal has been listed with the principal or group that had the name. */
-static void drop_name(struct kl_comparison *c, const struct kl_item_pair *item)
+static void drop_name(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
     if (!name_survives(item)) {
         kl_correct_item(c, item, NULL);
     }
 }
 
-static struct kl_item_pair federated_name(struct kl_comparison *c, const Kluis__Item__Federated *f)
+static struct kl_item_pair federated_name(struct kl_state_pair *c, const Kluis__Item__Federated *f)
 {
     char name[KL_OBJECT_NAME_MAX + 1] = "";
 
@@ -52,7 +52,7 @@ static bool has_credential(const Kluis__Item__Principal *p, const char *id)
     return false;
 }
 
-static void compare_credentials(struct kl_comparison *c, const char *who,
+static void compare_credentials(struct kl_state_pair *c, const char *who,
                                 Kluis__Item__Principal *then, const Kluis__Item__Principal *later)
 {
     size_t n = 0;
@@ -73,7 +73,7 @@ static void compare_credentials(struct kl_comparison *c, const char *who,
     then->n_credentials = n;
 }
 
-static void compare_federated(struct kl_comparison *c, const char *who,
+static void compare_federated(struct kl_state_pair *c, const char *who,
                               Kluis__Item__Principal *then)
 {
     size_t n = 0;
@@ -92,7 +92,7 @@ static void compare_federated(struct kl_comparison *c, const char *who,
     then->n_federated = n;
 }
 
-static void compare_principal(struct kl_comparison *c, const struct kl_item_pair *item)
+static void compare_principal(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
     Kluis__Item__Principal *then = item->then.value;
     const Kluis__Item__Principal *later = item->later.value;
@@ -128,7 +128,7 @@ static void compare_principal(struct kl_comparison *c, const struct kl_item_pair
 
 /* Only its link to a disabled user keeps an account at a provider of single sign-on from getting a
  * new user with the roles of the provider's groups. Such a link is kept even if it is newer. */
-static void compare_blocked_user(struct kl_comparison *c, const struct kl_item_pair *item)
+static void compare_blocked_user(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
     const Kluis__Item__Principal *later = item->later.value;
     Kluis__Item__Principal user =
@@ -175,7 +175,7 @@ static void compare_blocked_user(struct kl_comparison *c, const struct kl_item_p
 /* ---- groups ---- */
 
 /* A membership is stored twice. The item that starts with the group's id stands for both. */
-static void compare_membership(struct kl_comparison *c, const struct kl_item_pair *item)
+static void compare_membership(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
     const Kluis__Item__Membership *m = item->then.value;
     struct kl_item_pair group;
@@ -201,7 +201,7 @@ static void compare_membership(struct kl_comparison *c, const struct kl_item_pai
     }
 }
 
-static void compare_group(struct kl_comparison *c, const struct kl_item_pair *item)
+static void compare_group(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
     if (item->later.value == NULL && kl_compare_concerns(c, item->name) &&
         kl_withdrawn(c, "%s: deleted", kl_compare_holder(c, item->name))) {
@@ -211,7 +211,7 @@ static void compare_group(struct kl_comparison *c, const struct kl_item_pair *it
 
 /* ---- trusted issuers ---- */
 
-static void end_sign_on(struct kl_comparison *c, Kluis__Item__TrustedIssuer *issuer)
+static void end_sign_on(struct kl_state_pair *c, Kluis__Item__TrustedIssuer *issuer)
 {
     const struct kl_item_pair secret = {&c->metadata, KL_ITEM_KEY, issuer->secret_key, {}, {}};
 
@@ -222,13 +222,13 @@ static void end_sign_on(struct kl_comparison *c, Kluis__Item__TrustedIssuer *iss
 }
 
 /* An issuer without an audience and a client id accepts nobody, and keeps its principals. */
-static void end_logins(struct kl_comparison *c, Kluis__Item__TrustedIssuer *issuer)
+static void end_logins(struct kl_state_pair *c, Kluis__Item__TrustedIssuer *issuer)
 {
     issuer->audience = kl_pb_text("");
     end_sign_on(c, issuer);
 }
 
-static void compare_issuer_keys(struct kl_comparison *c, Kluis__Item__TrustedIssuer *then,
+static void compare_issuer_keys(struct kl_state_pair *c, Kluis__Item__TrustedIssuer *then,
                                 const Kluis__Item__TrustedIssuer *later)
 {
     const struct kl_bytes keys = kl_bytes_str(then->jwks), later_keys = kl_bytes_str(later->jwks);
@@ -251,7 +251,7 @@ static void compare_issuer_keys(struct kl_comparison *c, Kluis__Item__TrustedIss
     kl_buf_wipe(&both);
 }
 
-static void compare_issuer(struct kl_comparison *c, const struct kl_item_pair *item)
+static void compare_issuer(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
     Kluis__Item__TrustedIssuer *then = item->then.value;
     const Kluis__Item__TrustedIssuer *later = item->later.value;
@@ -295,7 +295,7 @@ static void compare_issuer(struct kl_comparison *c, const struct kl_item_pair *i
     }
 }
 
-void kl_compare_principals(struct kl_comparison *c)
+void kl_compare_principals(struct kl_state_pair *c)
 {
     if (c->vault == NULL) {
         kl_compare_items(c, &c->metadata, KL_ITEM_MEMBERSHIP, compare_membership);

@@ -15,7 +15,7 @@ static int by_id(const void *a, const void *b)
     return strcasecmp(a, b);
 }
 
-static void note_id(struct kl_comparison *c, const char *id)
+static void note_id(struct kl_state_pair *c, const char *id)
 {
     char padded[ID_SIZE] = "";
 
@@ -23,7 +23,7 @@ static void note_id(struct kl_comparison *c, const char *id)
     (void)kl_compare_ok(c, kl_buf_put(&c->ids, padded, sizeof padded));
 }
 
-bool kl_compare_concerns(const struct kl_comparison *c, const char *id)
+bool kl_compare_concerns(const struct kl_state_pair *c, const char *id)
 {
     return c->vault == NULL || (c->ids.len != 0 && bsearch(id, c->ids.ptr, c->ids.len / ID_SIZE,
                                                            ID_SIZE, by_id) != NULL);
@@ -51,7 +51,7 @@ static bool visit_assignment(void *arg, const void *value, const Kluis__Store__I
 }
 
 /* An assignment that was removed and made again has another id. */
-static bool is_still_assigned(struct kl_comparison *c, const struct kl_item_pair *item)
+static bool is_still_assigned(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
     struct search s = {item->then.value, is_same(item->then.value, item->later.value)};
 
@@ -63,7 +63,7 @@ static bool is_still_assigned(struct kl_comparison *c, const struct kl_item_pair
 }
 
 /* Returns true if the purge of its vault explains why the later state lacks an assignment. */
-static bool went_with_vault(struct kl_comparison *c, const Kluis__Item__RoleAssignment *a,
+static bool went_with_vault(struct kl_state_pair *c, const Kluis__Item__RoleAssignment *a,
                             const struct kl_realm *scope)
 {
     const struct kl_view *later = &c->metadata.later.view;
@@ -86,7 +86,7 @@ static bool went_with_vault(struct kl_comparison *c, const Kluis__Item__RoleAssi
                     .later.value != NULL);
 }
 
-static const char *role_name(struct kl_comparison *c, const char *id)
+static const char *role_name(struct kl_state_pair *c, const char *id)
 {
     const struct kl_role *built_in = kl_role_built_in(id);
     const Kluis__Item__RoleDefinition *custom =
@@ -95,7 +95,7 @@ static const char *role_name(struct kl_comparison *c, const char *id)
     return built_in != NULL ? built_in->name : custom != NULL ? custom->name : id;
 }
 
-static void compare_assignment(struct kl_comparison *c, const struct kl_item_pair *item)
+static void compare_assignment(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
     const Kluis__Item__RoleAssignment *a = item->then.value;
     struct kl_realm scope;
@@ -145,7 +145,7 @@ static bool is_empty(struct kl_grant g)
 }
 
 /* Adds an entry to a list of a role unless it has it. Returns true if the list has grown. */
-static bool add_entry(struct kl_comparison *c, char ***list, size_t *n, const char *entry)
+static bool add_entry(struct kl_state_pair *c, char ***list, size_t *n, const char *entry)
 {
     char **longer;
 
@@ -168,7 +168,7 @@ static bool add_entry(struct kl_comparison *c, char ***list, size_t *n, const ch
 
 /* Excludes each action whose exclusion takes away something that `limit` lacks. With `exactly`, it
  * must take away nothing else. */
-static void exclude_excess(struct kl_comparison *c, Kluis__Item__RoleDefinition *role,
+static void exclude_excess(struct kl_state_pair *c, Kluis__Item__RoleDefinition *role,
                            struct kl_grant limit, bool exactly)
 {
     struct kl_action action;
@@ -191,7 +191,7 @@ static void exclude_excess(struct kl_comparison *c, Kluis__Item__RoleDefinition 
     }
 }
 
-static void narrow_actions(struct kl_comparison *c, Kluis__Item__RoleDefinition *then,
+static void narrow_actions(struct kl_state_pair *c, Kluis__Item__RoleDefinition *then,
                            const Kluis__Item__RoleDefinition *later)
 {
     if (is_empty(excess(grant_of(later), grant_of(then)))) {
@@ -212,7 +212,7 @@ static void narrow_actions(struct kl_comparison *c, Kluis__Item__RoleDefinition 
 }
 
 /* Adds the scopes of `from` at which `other` can be assigned too. Returns false if it left one out. */
-static bool add_common_scopes(struct kl_comparison *c, const Kluis__Item__RoleDefinition *from,
+static bool add_common_scopes(struct kl_state_pair *c, const Kluis__Item__RoleDefinition *from,
                               const Kluis__Item__RoleDefinition *other, char ***list, size_t *n)
 {
     const struct kl_role role = kl_custom_role(other);
@@ -232,7 +232,7 @@ static bool add_common_scopes(struct kl_comparison *c, const Kluis__Item__RoleDe
     return all;
 }
 
-static void compare_role(struct kl_comparison *c, const struct kl_item_pair *item)
+static void compare_role(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
     Kluis__Item__RoleDefinition *then = item->then.value;
     const Kluis__Item__RoleDefinition *later = item->later.value;
@@ -266,7 +266,7 @@ static void compare_role(struct kl_comparison *c, const struct kl_item_pair *ite
 
 /* ---- subscriptions ---- */
 
-static void compare_subscription(struct kl_comparison *c, const struct kl_item_pair *item)
+static void compare_subscription(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
     const Kluis__Item__Subscription *later = item->later.value;
     Kluis__Item__Subscription *then = item->then.value;
@@ -281,7 +281,7 @@ static void compare_subscription(struct kl_comparison *c, const struct kl_item_p
     kl_correct_item(c, item, then != NULL ? then : later);
 }
 
-void kl_compare_roles(struct kl_comparison *c)
+void kl_compare_roles(struct kl_state_pair *c)
 {
     kl_compare_items(c, &c->metadata, KL_ITEM_ASSIGNMENT, compare_assignment);
     if (c->ids.len != 0) {

@@ -9,7 +9,7 @@
 
 /* ---- settings ---- */
 
-static void compare_settings(struct kl_comparison *c, Kluis__Store__VaultRecord *then,
+static void compare_settings(struct kl_state_pair *c, Kluis__Store__VaultRecord *then,
                              const Kluis__Store__VaultRecord *later)
 {
     if (then->role_based != later->role_based &&
@@ -32,7 +32,7 @@ static void compare_settings(struct kl_comparison *c, Kluis__Store__VaultRecord 
     }
 }
 
-static void compare_firewall(struct kl_comparison *c, Kluis__Store__VaultRecord *then,
+static void compare_firewall(struct kl_state_pair *c, Kluis__Store__VaultRecord *then,
                              const Kluis__Store__VaultRecord *later)
 {
     const struct kl_original original = {.vault = later};
@@ -66,7 +66,7 @@ static void compare_firewall(struct kl_comparison *c, Kluis__Store__VaultRecord 
     }
 }
 
-static void compare_record(struct kl_comparison *c, const struct kl_owner *owner)
+static void compare_record(struct kl_state_pair *c, const struct kl_owner_pair *owner)
 {
     Kluis__Store__VaultRecord *vault = owner->then.vault;
     const struct kl_key key = kl_key_vault(vault->name);
@@ -84,7 +84,7 @@ static void compare_record(struct kl_comparison *c, const struct kl_owner *owner
 
 /* ---- items ---- */
 
-static void compare_policy(struct kl_comparison *c, const struct kl_item_pair *item)
+static void compare_policy(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
     const Kluis__Item__AccessPolicy *then = item->then.value, *later = item->later.value;
     Kluis__Store__ItemRecord narrowed = *item->then.record;
@@ -112,7 +112,7 @@ static void compare_policy(struct kl_comparison *c, const struct kl_item_pair *i
 }
 
 /* A webhook that was created again has a new id, and the old one's secret may have leaked. */
-static void compare_webhook(struct kl_comparison *c, const struct kl_item_pair *item)
+static void compare_webhook(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
     const Kluis__Store__VaultRecord *vault = item->owner->then.vault;
     Kluis__Store__ItemRecord gone = KLUIS__STORE__ITEM_RECORD__INIT;
@@ -142,7 +142,7 @@ static void compare_webhook(struct kl_comparison *c, const struct kl_item_pair *
 
 /* ---- matching ---- */
 
-static enum kl_vault_fate find_in_group(struct kl_comparison *c, uint32_t group, const char *name,
+static enum kl_vault_fate find_in_group(struct kl_state_pair *c, uint32_t group, const char *name,
                                         struct kl_bytes claim_id, struct kl_owner_state *out)
 {
     struct kl_scratch_cluster *later = c->restored->later.state;
@@ -166,7 +166,7 @@ static enum kl_vault_fate find_in_group(struct kl_comparison *c, uint32_t group,
     return is_purged ? KL_VAULT_PURGED : KL_VAULT_UNKNOWN;
 }
 
-enum kl_vault_fate kl_compare_find_vault(struct kl_comparison *c, const char *name,
+enum kl_vault_fate kl_compare_find_vault(struct kl_state_pair *c, const char *name,
                                          struct kl_bytes claim_id, struct kl_owner_state *out)
 {
     Kluis__Store__ClaimRecord *claim = NULL;
@@ -178,7 +178,7 @@ enum kl_vault_fate kl_compare_find_vault(struct kl_comparison *c, const char *na
     return find_in_group(c, claim->group, name, claim_id, out);
 }
 
-static void compare_vault(struct kl_comparison *c, struct kl_owner *owner)
+static void compare_vault(struct kl_state_pair *c, struct kl_owner_pair *owner)
 {
     const Kluis__Store__VaultRecord *vault = owner->then.vault;
 
@@ -207,7 +207,7 @@ static void compare_vault(struct kl_comparison *c, struct kl_owner *owner)
 }
 
 struct scan {
-    struct kl_comparison *c;
+    struct kl_state_pair *c;
     uint16_t group;
     struct kl_view view;
 };
@@ -215,9 +215,9 @@ struct scan {
 static bool visit_vault(void *arg, const Kluis__Store__VaultRecord *vault)
 {
     const struct scan *s = arg;
-    struct kl_comparison *c = s->c;
+    struct kl_state_pair *c = s->c;
     const struct kl_arena_mark mark = kl_arena_mark(&c->arena);
-    struct kl_owner owner = {s->group, {s->view, kl_pb_view(vault->vault_id), NULL}, {}};
+    struct kl_owner_pair owner = {s->group, {s->view, kl_pb_view(vault->vault_id), NULL}, {}};
 
     if ((c->vault == NULL || strcasecmp(c->vault, vault->name) == 0) &&
         kl_compare_ok(
@@ -228,7 +228,7 @@ static bool visit_vault(void *arg, const Kluis__Store__VaultRecord *vault)
     return c->st == KL_OK;
 }
 
-void kl_compare_vaults(struct kl_comparison *c)
+void kl_compare_vaults(struct kl_state_pair *c)
 {
     for (uint16_t group = 1; group < KL_GROUPS_MAX; group++) {
         struct scan s = {.c = c, .group = group};

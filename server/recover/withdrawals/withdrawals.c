@@ -11,7 +11,7 @@
 /* ---- the saved settings ---- */
 
 /* Returns NULL below feature level 18. */
-static Kluis__Archive__Settings *read_settings(struct kl_comparison *c,
+static Kluis__Archive__Settings *read_settings(struct kl_state_pair *c,
                                                const struct kl_scratch_cluster *of)
 {
     Kluis__Archive__Settings *settings = NULL;
@@ -51,7 +51,7 @@ static void check_configuration(const struct kl_config *config, struct kl_bytes 
     }
 }
 
-static void compare_static_tokens(struct kl_comparison *c, const struct kl_config *config,
+static void compare_static_tokens(struct kl_state_pair *c, const struct kl_config *config,
                                   Kluis__Archive__Settings *then, struct kl_why *refusal)
 {
     const Kluis__Archive__Settings *later = read_settings(c, c->restored->later.state);
@@ -80,7 +80,7 @@ static void compare_static_tokens(struct kl_comparison *c, const struct kl_confi
 }
 
 /* Stores what a later step must know, which may run on another machine. */
-static void save_settings(struct kl_comparison *c, const char *choice,
+static void save_settings(struct kl_state_pair *c, const char *choice,
                           Kluis__Archive__Settings *settings)
 {
     struct kl_scratch_cluster *state = c->restored->state;
@@ -96,7 +96,7 @@ static void save_settings(struct kl_comparison *c, const char *choice,
 
 /* ---- the seal ---- */
 
-static void demand_reseal(struct kl_comparison *c)
+static void demand_reseal(struct kl_state_pair *c)
 {
     const struct kl_key key = kl_key_keyring();
     Kluis__Store__KeyringRecord *record = NULL;
@@ -116,7 +116,7 @@ static void demand_reseal(struct kl_comparison *c)
 
 /* ---- the choice ---- */
 
-static void compare(struct kl_comparison *c, const struct kl_config *config,
+static void compare(struct kl_state_pair *c, const struct kl_config *config,
                     Kluis__Archive__Settings *settings, struct kl_why *refusal)
 {
     if (!kl_compare_ok(c, kl_scratch_view(c->restored->later.state, 0, &c->metadata.later.view))) {
@@ -133,7 +133,7 @@ static void compare(struct kl_comparison *c, const struct kl_config *config,
 }
 
 /* Prints what the choice does, or explains in `refusal` that it is missing. */
-static void conclude(const struct kl_comparison *c, const char *choice, struct kl_why *refusal)
+static void conclude(const struct kl_state_pair *c, const char *choice, struct kl_why *refusal)
 {
     const struct kl_later_history *later = &c->restored->later;
     const bool unread = later->unread.text[0] != '\0';
@@ -152,7 +152,9 @@ static void conclude(const struct kl_comparison *c, const char *choice, struct k
                          "the withdrawals were a mistake or the work of an intruder");
     } else if (c->listed != 0) {
         (void)printf("--withdrawals %s: this access %s\n", choice,
-                     c->keep ? "stays withdrawn" : "is given back");
+                     c->keep
+                         ? "stays withdrawn; add any replacements again, such as new credentials"
+                         : "is given back");
     } else if ((unread || c->unknown_vaults != 0) && choice == NULL) {
         (void)kl_explain(
             refusal, "the restore may give back access that was withdrawn later, because a part "
@@ -166,7 +168,7 @@ enum kl_status kl_withdrawals_decide(const struct kl_restore_source *source,
                                      struct kl_restored_state *restored, struct kl_why *why)
 {
     const char *choice = source->withdrawals;
-    struct kl_comparison c = {
+    struct kl_state_pair c = {
         .restored = restored,
         .keep = choice != NULL && strcmp(choice, "keep") == 0,
         .vault = source->vault,

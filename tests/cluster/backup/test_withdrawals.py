@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from access.test_issuers import Key  # noqa: E402
+from access.test_issuers import Key, Server  # noqa: E402
 from archived_nodes import Archived, stamp  # noqa: E402
 from three_nodes import NODES, run, until  # noqa: E402
 
@@ -58,10 +58,13 @@ class Site(Archived):
         Path("jwks.json").write_text(json.dumps({"keys": [key.jwk for key in keys]}))
         self.kluis(f"trust set --name {name} --issuer urn:{name} --audience vault --jwks jwks.json {options}")
 
+    def accepts_login(self, options):
+        env = dict(self.env, KLUIS_TOKEN_FILE="", XDG_CONFIG_HOME=os.path.abspath("sessions"))
+        return self.attempt(f"login {options} --timeout 50", env).returncode == 0
+
     def logs_in(self, key, issuer, **claims):
         Path("foreign").write_text(key.token(f"urn:{issuer}", **claims))
-        env = dict(self.env, KLUIS_TOKEN_FILE="", XDG_CONFIG_HOME=os.path.abspath("sessions"))
-        return self.attempt("login --federated-token-file foreign", env).returncode == 0
+        return self.accepts_login("--federated-token-file foreign")
 
     def status(self, token, vault, method="GET", path="/secrets/db", body=None):
         https = self.vault(vault, 1)
@@ -114,8 +117,8 @@ def grant_access(c):
     for vault in "team", "moving", "reused", "strict", "fenced", "asleep", "rbac", "lost":
         c.kluis(f"vault create --name {vault} --enable-rbac-authorization {str(vault in ('rbac', 'lost')).lower()}")
         c.kluis(f"secret set --vault-name {vault} --name db --value hidden-value")
-    for name, vault in (("stolen", "team"), ("fired", "team"), ("deleted", "team"), ("narrowed", "team"), ("moved", "moving"),
-                        ("tenant", "reused"), ("tenant", "strict"), ("sleeper", "asleep")):
+    for name, vault in (("stolen", "team"), ("fired", "team"), ("deleted", "team"), ("narrowed", "team"),
+                        ("moved", "moving"), ("tenant", "reused"), ("tenant", "strict"), ("sleeper", "asleep")):
         c.kluis(f"vault set-policy --name {vault} --spn {name} --secret-permissions get list")
     c.kluis("vault delete --name asleep")
     c.kluis("vault network-rule add --name fenced --ip-address 127.0.0.1 10.0.0.0/8")
@@ -126,7 +129,8 @@ def grant_access(c):
     c.define("create", "Custom", DATA + "get*", DATA + "readMetadata/action")
     c.define("create", "Shrunk", DATA + "*")
     c.define("create", "Unused", DATA + "*")
-    for who, role in ("staff", READER), ("assigned", READER), ("again", READER), ("custom", "Custom"), ("shrunk", "Shrunk"):
+    for who, role in (("staff", READER), ("assigned", READER), ("again", READER), ("custom", "Custom"),
+                      ("shrunk", "Shrunk")):
         c.assign(who, role, "rbac")
     c.assign("tenant", READER, "lost")
     c.keys = {name: Key(name) for name in ("kept", "leaked", "added")}
@@ -134,6 +138,16 @@ def grant_access(c):
         c.trust(issuer, c.keys["kept"], c.keys["leaked"])
     for issuer, subject in ("corp", "pod"), ("corp", "old"), ("hijacked", "pod"):
         c.kluis(f"principal credential add --id federated --issuer {issuer} --subject {subject}")
+
+
+def add_users(c):
+    for name in "old", "new":
+        Path(name).write_text(f"the {name} password\n")
+    c.kluis("principal create --kind user --name ann --password-file old --timeout 50")
+    c.provider = Server("provider")
+    url = c.provider.issuer("people", [c.keys["kept"]], authorization_endpoint="https://pages.test/authorize",
+                            token_endpoint=f"{c.provider.url}/people/token")
+    c.kluis(f"trust set --name people --issuer {url} --issuer-ca {c.provider.ca} --client-id kluis")
 
 
 def store_objects(c):
@@ -159,6 +173,10 @@ def withdraw_from_principals(c):
     c.replacement = c.kluis("principal credential add --id stolen")
     c.kluis("principal update --id fired --enabled false")
     c.kluis("principal delete --id deleted")
+    c.kluis("principal update --id ann --password-file new --timeout 50")
+    c.kluis("principal create --kind user --name bob --password-file new --timeout 50")
+    c.kluis("principal credential add --id bob --issuer people --subject bob")
+    c.kluis("principal update --id bob --enabled false")
     c.kluis("group member remove --group staff --member member")
     c.kluis("group delete --group former")
     for who in "assigned", "again":
@@ -187,7 +205,8 @@ def withdraw_in_vaults(c):
     c.purge("team", "leaked")
     c.purge("team", "ordinary", "")
     c.purge("strict", "leaked", "")
-    c.kluis("vault update --name strict --enable-rbac-authorization true --enable-purge-protection true --purge-approvals 1")
+    c.kluis("vault update --name strict --enable-rbac-authorization true --enable-purge-protection true "
+            "--purge-approvals 1")
     c.kluis("vault update --name fenced --network-acls-ips 127.0.0.0/8 10.1.0.0/16")
     c.kluis("vault recover --name asleep")
     c.kluis("vault delete-policy --name asleep --spn sleeper")
@@ -231,6 +250,9 @@ service stolen: client secret removed
 service stolen: tokens revoked
 service fired: disabled
 service deleted: deleted
+user ann: password changed or removed
+user ann: tokens revoked
+user bob: single sign-on through issuer people blocked
 service federated: federated credential sub=old of issuer corp removed
 service federated: tokens revoked
 trusted issuer corp: keys removed or replaced
@@ -249,7 +271,7 @@ def listed(output):
 
 def what_works(c):
     def issuer(name):
-        return json.loads(c.attempt(f"certificate issuer show --vault-name team --issuer-name {name} -o json").stdout or "{}")
+        return c.attempt(f"certificate issuer show --vault-name team --issuer-name {name} -o json").stdout
 
     def vault(name):
         return c.kluis(f"vault show --name {name}")["properties"]
@@ -260,6 +282,8 @@ def what_works(c):
              ("sleeper", "asleep"))
     return {**{f"{name} reads {where}": c.may(name, where) for name, where in reads},
             **{f"the token of {name}": c.status(token, "team") == 200 for name, token in c.tokens.items()},
+            "the old password": c.accepts_login("-u ann --password-file old"),
+            "the blocked account": not c.succeeds("principal show --id bob"),
             "the removed subject": c.logs_in(c.keys["kept"], "corp", sub="old"),
             "the removed key": c.logs_in(c.keys["leaked"], "corp"),
             "the replaced keys": c.logs_in(c.keys["kept"], "hijacked"),
@@ -269,9 +293,9 @@ def what_works(c):
             "the subscription": "true" not in json.dumps(c.kluis("subscription list")),
             "the revoked certificate": c.verifies("revoked"),
             "the disabled CA": c.kluis("certificate show --vault-name team --name spare")["attributes"]["enabled"],
-            "the removed issuer": bool(issuer("closed")),
-            "the issuer's names": "*.example" in str(issuer("web")),
-            "the issuer's lifetime": "P90D" in str(issuer("web")),
+            "the removed issuer": "root" in issuer("closed"),
+            "the issuer's names": "*.example" in issuer("web"),
+            "the issuer's lifetime": "P90D" in issuer("web"),
             "the webhook": bool(c.kluis("webhook list --vault-name team")),
             "the purged secret": c.has_secret("team", "leaked"),
             "its purged copy": c.has_secret("strict", "leaked"),
@@ -320,6 +344,8 @@ def keep_gives_the_intersection(c, moment):
     assert not any((works := what_works(c)).values()), works
     check_common_state(c)
     assert "withdrawals=keep" in c.audited()
+    bob = c.kluis("principal show --id bob")
+    assert not bob["accountEnabled"] and "people" in str(bob) and "password" not in str(bob["credentials"]), bob
     rules = c.kluis("vault show --name fenced")["properties"]["networkAcls"]["ipRules"]
     assert sorted(rule["value"].removesuffix("/32") for rule in rules) == ["10.1.0.0/16", "127.0.0.1"], rules
     issuer = str(c.kluis("certificate issuer show --vault-name team --issuer-name web"))
@@ -335,7 +361,8 @@ def the_indexes_agree(c, _):
     c.kluis("principal credential add --id gained --issuer corp --subject old")
     c.kluis("secret set --vault-name team --name leaked --value new")
     c.trust("hijacked", c.keys["kept"])
-    assert c.may("member", "rbac") and c.logs_in(c.keys["kept"], "corp", sub="old") and c.logs_in(c.keys["kept"], "hijacked")
+    assert c.may("member", "rbac") and c.logs_in(c.keys["kept"], "corp", sub="old")
+    assert c.logs_in(c.keys["kept"], "hijacked")
     c.services["stolen"] = c.kluis("principal credential add --id stolen")
     assert c.may("stolen", "team") and c.status(c.tokens["stolen"], "team") == 401
     c.kluis("certificate revoke --vault-name team --ca root --name good")
@@ -360,8 +387,10 @@ def access_is_withdrawn(c):
     c.create()
     c.create_archiver()
     grant_access(c)
+    add_users(c)
     store_objects(c)
-    c.tokens = {name: until("a token", lambda: c.access_token(c.services[name], 1)) for name in ("stolen", "fired", "deleted")}
+    c.tokens = {name: until("a token", lambda: c.access_token(c.services[name], 1))
+                for name in ("stolen", "fired", "deleted")}
     c.kluis("cluster backup --file cluster.backup")
     c.start_archiver()
     moment = c.moment()
