@@ -101,7 +101,7 @@ static void demand_reseal(struct kl_state_pair *c)
     const struct kl_key key = kl_key_keyring();
     Kluis__Store__KeyringRecord *record = NULL;
 
-    (void)fputs("kluisd restore: warning: this seal was replaced later, and with it anyone can "
+    (void)fputs("kluisd restore: warning: this seal was replaced later, and its holder can "
                 "become an Owner of the restored cluster; run kluis operator reseal with a new "
                 "seal as soon as the cluster serves\n",
                 stderr);
