@@ -67,6 +67,7 @@ enum kl_cli_kind {
     KL_KIND_TIME,   /* A time in a format of kl_datetime_parse(), or "" for none. */
     KL_KIND_PAST,   /* A time in a format of kl_cli_past_time_parse(), stored in milliseconds. */
     KL_KIND_SPAN,   /* A duration such as 5s, 500ms or 2m, stored in milliseconds. */
+    KL_KIND_PERIOD, /* A duration after which data is removed. It refuses the ambiguous unit m. */
     KL_KIND_TAGS,   /* KEY=VALUE or KEY words, up to the next option. */
     KL_KIND_WORDS,  /* Words up to the next option, separated by spaces or commas. */
     KL_KIND_LIST,   /* A comma-separated list; the option can be repeated. */

@@ -8,6 +8,7 @@
 #define TIME                    KL_KIND_TIME, .metavar = "TIME"
 #define SPAN                    KL_KIND_SPAN, .metavar = "SPAN", .max = KL_CLI_SPAN_MAX_MS
 #define LONG_SPAN               KL_KIND_SPAN, .metavar = "SPAN", .max = KL_CLI_LONG_SPAN_MAX_MS
+#define REMOVAL_PERIOD          KL_KIND_PERIOD, .metavar = "SPAN", .max = KL_CLI_LONG_SPAN_MAX_MS
 #define PAST_TIME               KL_KIND_PAST, .metavar = "TIME"
 #define TAGS                    KL_KIND_TAGS, .metavar = "KEY=VALUE..."
 #define TEXT(word)              KL_KIND_TEXT, .metavar = word

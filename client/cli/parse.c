@@ -164,6 +164,11 @@ static int bad_value(const struct parser *p, const struct kl_cli_option *o, cons
             "%s must be a duration from 1ms to %llud, such as 5s, 500ms, 2m, 24h or 7d, not",
             o->name, (unsigned long long)(o->max / KL_CLI_DAY_MS));
         break;
+    case KL_KIND_PERIOD:
+        (void)snprintf(what, sizeof what,
+                       "%s must be a duration of up to %llud, such as 180d, 12h or 90min, not",
+                       o->name, (unsigned long long)(o->max / KL_CLI_DAY_MS));
+        break;
     case KL_KIND_PAST:
         (void)snprintf(what, sizeof what,
                        "%s must be a time such as 2026-01-02T14:05:00Z, a local time that occurs "
@@ -178,6 +183,29 @@ static int bad_value(const struct parser *p, const struct kl_cli_option *o, cons
         break;
     }
     return usage(p->cli, what, text, NULL);
+}
+
+/* Refuses a period such as 6m, because other backup programs read it as months. */
+static int take_period(const struct parser *p, const struct kl_cli_option *o, const char *text)
+{
+    enum { MINUTE_MS = 60000, MONTH_DAYS = 30 };
+    uint64_t *ms = &p->cli->args.number[o->id];
+    unsigned long long n;
+
+    if (!kl_cli_span_parse(text, o->max, ms)) {
+        return bad_value(p, o, text);
+    }
+    if (text[strlen(text) - 1] != 'm') {
+        return KL_CLI_OK;
+    }
+    n = *ms / MINUTE_MS;
+    return usage(p->cli,
+                 kl_cli_format(p->cli,
+                               "%s %s is ambiguous, because m can mean minutes or months, and "
+                               "older data is removed; write %llumin for minutes, or %llud for "
+                               "months",
+                               o->name, text, n, n * MONTH_DAYS),
+                 NULL, NULL);
 }
 
 static int take_tag(const struct parser *p, const struct kl_cli_option *o, const char *text)
@@ -271,6 +299,8 @@ static int take_value(const struct parser *p, const struct kl_cli_option *o, cha
     case KL_KIND_SPAN:
         ok = kl_cli_span_parse(text, o->max, &args->number[o->id]);
         break;
+    case KL_KIND_PERIOD:
+        return take_period(p, o, text);
     case KL_KIND_PAST:
         ok = kl_cli_past_time_parse(text, kl_cli_wall_ms(), &args->number[o->id]);
         break;

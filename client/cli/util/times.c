@@ -25,7 +25,8 @@ bool kl_cli_span_parse(const char *text, uint64_t max_ms, uint64_t *ms)
     static const struct {
         const char *unit;
         uint64_t ms;
-    } units[] = {{"ms", 1}, {"s", 1000}, {"m", 60000}, {"h", 3600000}, {"d", 86400000}};
+    } units[] = {{"ms", 1},      {"s", 1000},    {"m", 60000},
+                 {"min", 60000}, {"h", 3600000}, {"d", 86400000}};
     size_t n = strspn(text, DIGITS);
     char number[11];
     uint64_t v;

@@ -11,7 +11,7 @@
 /* Returns the time of this machine's clock. */
 uint64_t kl_cli_wall_ms(void);
 
-/* Parses a duration such as "500ms", "5s", "2m", "24h" or "7d". Rejects zero. */
+/* Parses a duration such as "500ms", "5s", "2m", "2min", "24h" or "7d". Rejects zero. */
 bool kl_cli_span_parse(const char *text, uint64_t max_ms, uint64_t *ms);
 
 /*

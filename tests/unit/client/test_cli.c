@@ -571,6 +571,18 @@ static void answer_too_old(struct fake_call *c)
     fake_field(c, KL_TOO_OLD, "max_age_ms", "the state of node 2 is 9000 ms old");
 }
 
+/* A period after which data is removed cannot be mistaken for months. */
+TEST(cli, removal_period)
+{
+    check_usage("archive run --to a --keep 6m", "write 6min for minutes, or 180d for months");
+    check_usage("archive run --to a --keep 6M", "180d, 12h or 90min");
+    check_usage("archive run --to a --keep 6", "180d, 12h or 90min");
+    /* Only the missing destination is wrong here. */
+    check_usage("archive run --keep 6min", "--to");
+    check_usage("archive run --keep 2s", "--to");
+    check_usage("archive run --keep 30d", "--to");
+}
+
 /* The consistency options reach the node, and a stale read reports its age in the JSON or on
  * standard error. */
 TEST(cli, consistency)
