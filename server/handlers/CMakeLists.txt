@@ -8,7 +8,7 @@ kluis_library(kl_handlers
   access/subscriptions.c access/trust.c
   backup/archive.c backup/archive_report.c backup/item_secret.c backup/origin.c
   backup/check.c backup/cluster_backup.c backup/fence.c backup/prune.c backup/read.c backup/recovery.c backup/restore.c
-  backup/original.c backup/restore_settings.c
+  backup/original.c backup/restore_settings.c backup/vault_writer.c
   backup/restore_object.c backup/revocations.c backup/settings.c
   certificates/authority.c
   certificates/certificates.c certificates/issuers.c certificates/pending.c certificates/policy.c

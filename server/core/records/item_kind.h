@@ -31,7 +31,7 @@ enum kl_item_naming {
     KL_ITEM_NAMING_COMPOSED, /* visible ASCII, which the cluster composes from checked names */
 };
 
-/* Says how the backup of a vault treats the items (server/handlers/backup/read.c). */
+/* Says how the backup of a vault treats the items (server/handlers/backup/vault_writer.c). */
 enum kl_item_backup {
     KL_ITEM_BACKUP_OMIT,    /* not in the backup; the target of a restore must have none */
     KL_ITEM_BACKUP_COPY,    /* in the backup; the target of a restore must have none */

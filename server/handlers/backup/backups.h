@@ -109,8 +109,8 @@ uint32_t kl_object_restore_level(Kluis__Store__VersionMeta *meta,
 /* ---- item_secret.c: the password of an issuer, and the private key of a signing request ---- */
 
 /* Appends the decrypted secret of a vault's item to *secret, and replaces record->value with one in
- * the call's arena that lacks the ciphertext. Does nothing if the item has no secret. */
-KL_MUST_USE enum kl_status kl_item_secret_open(struct kl_call *call,
+ * `arena` that lacks the ciphertext. Does nothing if the item has no secret. */
+KL_MUST_USE enum kl_status kl_item_secret_open(struct kl_arena *arena, struct kl_keyring *keyring,
                                                const Kluis__Store__VaultRecord *vault,
                                                Kluis__Store__ItemRecord *record,
                                                struct kl_buf *secret);

@@ -54,21 +54,22 @@ static enum kl_status repack(struct kl_arena *arena, const struct holder *h,
     return st;
 }
 
-enum kl_status kl_item_secret_open(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
+enum kl_status kl_item_secret_open(struct kl_arena *arena, struct kl_keyring *keyring,
+                                   const Kluis__Store__VaultRecord *vault,
                                    Kluis__Store__ItemRecord *record, struct kl_buf *secret)
 {
     struct holder h;
-    enum kl_status st = unpack(call->arena, record, kl_pb_view(vault->vault_id), &h);
+    enum kl_status st = unpack(arena, record, kl_pb_view(vault->vault_id), &h);
 
     if (st != KL_OK || h.sealed == NULL) {
         return st;
     }
     if (h.sealed->len != 0) {
-        st = kl_payload_open(call->keyring, &h.id, kl_pb_view(vault->wrapped_key),
+        st = kl_payload_open(keyring, &h.id, kl_pb_view(vault->wrapped_key),
                              kl_pb_view(*h.wrapped_key), kl_pb_view(*h.sealed), secret);
     }
     h.sealed->len = h.wrapped_key->len = 0;
-    return st == KL_OK ? repack(call->arena, &h, record) : st;
+    return st == KL_OK ? repack(arena, &h, record) : st;
 }
 
 enum kl_status kl_item_secret_seal(struct kl_call *call, struct kl_arena *arena,

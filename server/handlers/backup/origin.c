@@ -18,15 +18,20 @@ enum kl_status kl_cluster_identity(const struct kl_node_view *node, uint8_t out[
 }
 
 /* Backups and revocations store the result, so this function must never change. */
+uint32_t kl_cluster_tag_of(const uint8_t identity[KL_ID_LEN])
+{
+    const uint32_t hash = kl_hash(KL_HASH_START, identity, KL_ID_LEN);
+
+    return hash == 0 ? 1 : hash;
+}
+
 enum kl_status kl_cluster_tag(const struct kl_node_view *node, uint32_t *out)
 {
     uint8_t identity[KL_ID_LEN];
     const enum kl_status st = kl_cluster_identity(node, identity);
 
     if (st == KL_OK) {
-        const uint32_t hash = kl_hash(KL_HASH_START, identity, sizeof identity);
-
-        *out = hash == 0 ? 1 : hash;
+        *out = kl_cluster_tag_of(identity);
     }
     return st;
 }

@@ -14,5 +14,7 @@ KL_MUST_USE enum kl_status kl_cluster_identity(const struct kl_node_view *node,
                                                uint8_t out[KL_ID_LEN]);
 /* Reads the tag, which is never 0, in the same way. */
 KL_MUST_USE enum kl_status kl_cluster_tag(const struct kl_node_view *node, uint32_t *out);
+/* Returns the tag of the cluster with this identity. */
+uint32_t kl_cluster_tag_of(const uint8_t identity[KL_ID_LEN]);
 
 #endif

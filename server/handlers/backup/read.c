@@ -3,9 +3,7 @@
  * log, which makes every replica keep the state of that moment, and each page is read from that
  * state. The caller holds all progress between pages in an encrypted cursor, so a different leader
  * can serve the next page and a lost page can be produced again.
- *
- * Webhooks and purges that wait for approval are not backed up. Signing requests are left out
- * below feature level 20, because no cluster below that level can restore them.
+ * vault_writer.h produces the content.
  */
 #include "server/handlers/backup/backups.h"
 
@@ -14,372 +12,20 @@
 #include "server/crypto/backup/recovery.h"
 #include "server/handlers/backup/origin.h"
 #include "server/handlers/backup/recovery.h"
+#include "server/handlers/backup/vault_writer.h"
 
 #include <stdio.h>
 #include <strings.h>
 
-/* The sections of a backup, in the order in which they follow the vault's settings. Each kind of
- * item needs one, unless item_kind.def omits it from backups. */
-static const struct step {
-    uint32_t item; /* enum kl_item_kind, or 0 for a section of objects */
-    uint32_t kind;
-    enum kl_want want;
-} steps[] = {
-    {.item = KL_ITEM_ISSUER},
-    {.item = KL_ITEM_CONTACTS},
-    {.item = KL_ITEM_POLICY},
-    {.item = KL_ITEM_POLICIES},
-    {.kind = KL_KIND_SECRET, .want = KL_WANT_LIVE},
-    {.kind = KL_KIND_SECRET, .want = KL_WANT_DELETED},
-    {.kind = KL_KIND_KEY, .want = KL_WANT_LIVE},
-    {.kind = KL_KIND_KEY, .want = KL_WANT_DELETED},
-    {.kind = KL_KIND_CERTIFICATE, .want = KL_WANT_LIVE},
-    {.kind = KL_KIND_CERTIFICATE, .want = KL_WANT_DELETED},
-    /* New sections come last, because a cursor holds the position in this table. */
-    {.item = KL_ITEM_CRL},
-    {.item = KL_ITEM_REQUEST},
-};
-enum { STEP_VAULT = 0, STEP_FIRST = 1, STEP_END = STEP_FIRST + sizeof steps / sizeof steps[0] };
-
-struct writer {
+/* The state of one call for a page. */
+struct page {
     struct kl_call *call;
     struct kl_archive *archive;
     struct kl_read read; /* read of the pinned state */
-    Kluis__Store__VaultRecord *vault;
-    bool with_requests; /* true if the feature level of that state allows signing requests */
-    struct kl_archive_place place;
-    uint32_t step;
-    char name[KL_OBJECT_NAME_MAX + 1]; /* name of the last item or object that was started */
-    uint8_t version_id[KL_ID_LEN];     /* id of the last version written for that object */
-    bool within; /* true if the current object may have more versions to write */
-    bool any;    /* true if version_id is set */
-    bool apart;  /* true while the individually deleted versions are being written */
-    bool full;   /* true if the current part is full */
-    bool cut;    /* true if a full part stopped the scan, so that records may remain */
-    uint64_t objects, versions;
-    struct kl_buf plain;   /* plaintext of the current part */
-    struct kl_buf payload; /* decrypted payload of the current version */
-    enum kl_status st;
+    struct kl_vault_writer writer;
 };
 
-/* ---- pieces ---- */
-
-static enum kl_status put(struct writer *w, Kluis__Archive__Piece *piece)
-{
-    const size_t n = kluis__archive__piece__get_packed_size(piece);
-    enum kl_status st = kl_buf_put_be32(&w->plain, (uint32_t)n);
-
-    st = st == KL_OK ? kl_pb_pack(&piece->base, &w->plain) : st;
-    w->full = w->plain.len >= KL_ARCHIVE_PART_FULL;
-    return st;
-}
-
-static enum kl_status put_vault(struct writer *w)
-{
-    static const ProtobufCBinaryData none = {0, NULL};
-    Kluis__Archive__Piece piece = KLUIS__ARCHIVE__PIECE__INIT;
-    Kluis__Archive__Vault vault = KLUIS__ARCHIVE__VAULT__INIT;
-    Kluis__Store__VaultRecord settings = *w->vault;
-
-    settings.vault_id = settings.wrapped_key = none;
-    settings.claim_id = kl_pb_data(kl_vault_claim_id(w->vault));
-    settings.restored_from = none;
-    settings.restore_source = NULL;
-    settings.revision = 0;
-    settings.backup_key_id = settings.scheduled_key_id = none;
-    settings.restored_ms = settings.backup_ms = settings.restore_left_out = 0;
-    vault.settings = &settings;
-    vault.index = kl_archive_head(w->archive)->index;
-    vault.time_ms = kl_archive_head(w->archive)->time_ms;
-    piece.what_case = KLUIS__ARCHIVE__PIECE__WHAT_VAULT;
-    piece.vault = &vault;
-    return put(w, &piece);
-}
-
-static enum kl_status put_end(struct writer *w)
-{
-    Kluis__Archive__Piece piece = KLUIS__ARCHIVE__PIECE__INIT;
-    Kluis__Archive__End end = KLUIS__ARCHIVE__END__INIT;
-
-    end.objects = w->objects;
-    end.versions = w->versions;
-    piece.what_case = KLUIS__ARCHIVE__PIECE__WHAT_END;
-    piece.end = &end;
-    return put(w, &piece);
-}
-
-static bool add_item(void *arg, const Kluis__Store__ItemRecord *record)
-{
-    struct writer *w = arg;
-    Kluis__Archive__Piece piece = KLUIS__ARCHIVE__PIECE__INIT;
-    Kluis__Archive__Item item = KLUIS__ARCHIVE__ITEM__INIT;
-    Kluis__Store__ItemRecord content = *record;
-    const struct kl_arena_mark mark = kl_arena_mark(w->call->arena);
-
-    kl_buf_clear(&w->payload);
-    w->st = kl_item_secret_open(w->call, w->vault, &content, &w->payload);
-    item.record = &content;
-    item.secret = kl_pb_data(kl_buf_bytes(&w->payload));
-    piece.what_case = KLUIS__ARCHIVE__PIECE__WHAT_ITEM;
-    piece.item = &item;
-    (void)snprintf(w->name, sizeof w->name, "%s", record->name);
-    w->st = w->st == KL_OK ? put(w, &piece) : w->st;
-    kl_arena_rewind(w->call->arena, mark);
-    /* A kind of item without a name has only one record, so its scan is complete. */
-    w->cut = w->full && record->name[0] != '\0';
-    return w->st == KL_OK && !w->cut;
-}
-
-/* ---- objects ---- */
-
-struct versions {
-    struct writer *w;
-    const Kluis__Store__ObjectRecord *object;
-};
-
-/* Finds the predecessor of a version, skipping purged versions, because the backup does not contain
- * them. */
-static enum kl_status find_previous(const struct versions *of, ProtobufCBinaryData previous,
-                                    struct kl_version_place *place)
-{
-    /* No limit is needed: the search passes only purged versions, and there are few
-     * (apply/version.c). */
-    size_t looks = SIZE_MAX;
-    enum kl_status st = kl_version_place_of(kl_pb_view(previous), place);
-
-    return st == KL_OK && of->object->versions_apart
-               ? kl_core_version_place(&of->w->read.view, kl_pb_view(of->object->object_id), true,
-                                       &looks, place)
-               : st;
-}
-
-static bool put_version(const struct versions *of, const Kluis__Store__VersionRecord *record,
-                        uint64_t deleted_ms, uint64_t purge_ms)
-{
-    struct writer *w = of->w;
-    struct kl_version_place previous;
-    Kluis__Archive__Piece piece = KLUIS__ARCHIVE__PIECE__INIT;
-    Kluis__Archive__Version version = KLUIS__ARCHIVE__VERSION__INIT;
-    struct kl_identity id = {
-        .vault_id = kl_pb_view(w->vault->vault_id),
-        .object_id = kl_pb_view(of->object->object_id),
-        .kind = steps[w->step - STEP_FIRST].kind,
-    };
-
-    if (record->meta == NULL || record->meta->version_id.len != KL_ID_LEN) {
-        w->st = KL_CORRUPT;
-        return false;
-    }
-    id.version_id = kl_pb_view(record->meta->version_id);
-    kl_buf_clear(&w->payload);
-    w->st = kl_payload_open(w->call->keyring, &id, kl_pb_view(w->vault->wrapped_key),
-                            kl_pb_view(of->object->wrapped_key), kl_pb_view(record->sealed),
-                            &w->payload);
-    w->st = w->st == KL_OK ? find_previous(of, record->previous, &previous) : w->st;
-    if (w->st != KL_OK) {
-        return false;
-    }
-    version.meta = record->meta;
-    version.payload = kl_pb_data(kl_buf_bytes(&w->payload));
-    version.previous = kl_pb_data(kl_bytes_of(previous.id, previous.known ? KL_ID_LEN : 0));
-    version.deleted_ms = deleted_ms;
-    version.purge_ms = purge_ms;
-    piece.what_case = KLUIS__ARCHIVE__PIECE__WHAT_VERSION;
-    piece.version = &version;
-    memcpy(w->version_id, record->meta->version_id.data, KL_ID_LEN);
-    w->any = true;
-    w->versions++;
-    w->st = put(w, &piece);
-    w->cut = w->full;
-    return w->st == KL_OK && !w->cut;
-}
-
-static bool add_version(void *arg, const Kluis__Store__VersionRecord *record)
-{
-    return put_version(arg, record, 0, 0);
-}
-
-static bool add_deleted_version(void *arg, const Kluis__Store__DeletedVersionRecord *deleted,
-                                const Kluis__Store__VersionRecord *record)
-{
-    return put_version(arg, record, deleted->deleted_ms, deleted->purge_ms);
-}
-
-/* Writes the remaining versions of the current object, until the part is full. */
-static enum kl_status put_versions(struct writer *w, const Kluis__Store__ObjectRecord *object)
-{
-    struct versions of = {w, object};
-    const struct kl_bytes object_id = kl_pb_view(object->object_id);
-    enum kl_status st = KL_OK;
-
-    w->cut = false;
-    if (!w->apart) {
-        st = kl_core_versions(&w->read.view, object_id,
-                              kl_bytes_of(w->version_id, w->any ? KL_ID_LEN : 0), add_version, &of);
-        st = st == KL_OK ? w->st : st;
-        if (st == KL_OK && !w->cut && object->versions_apart) {
-            w->apart = true;
-            w->any = false;
-        }
-    }
-    if (st == KL_OK && w->apart) {
-        st = kl_core_versions_deleted(&w->read.view, object_id,
-                                      kl_bytes_of(w->version_id, w->any ? KL_ID_LEN : 0),
-                                      add_deleted_version, &of);
-        st = st == KL_OK ? w->st : st;
-    }
-    if (st == KL_OK && !w->cut) {
-        w->within = w->any = w->apart = false;
-    }
-    return st;
-}
-
-static enum kl_status put_object(struct writer *w, const char *name,
-                                 const Kluis__Store__ObjectRecord *record)
-{
-    static const ProtobufCBinaryData none = {0, NULL};
-    Kluis__Archive__Piece piece = KLUIS__ARCHIVE__PIECE__INIT;
-    Kluis__Archive__Object object = KLUIS__ARCHIVE__OBJECT__INIT;
-    Kluis__Store__ObjectRecord content = *record;
-    Kluis__Store__VersionRecord *current = NULL;
-    const struct kl_arena_mark mark = kl_arena_mark(w->call->arena);
-    enum kl_status st =
-        kl_core_version(&w->read.view, w->call->arena, kl_pb_view(record->object_id),
-                        kl_pb_view(record->current_version), &current);
-
-    if (st != KL_OK) {
-        return st == KL_NOT_FOUND ? KL_CORRUPT : st;
-    }
-    content.object_id = content.wrapped_key = none;
-    content.request_deleted = none; /* The format has no state of completed requests. */
-    /* Each Raft log tracks expiry events itself, so these fields are not copied. */
-    content.expiry_ms = content.expiry_s = 0;
-    /* The format of backups has no corrections for this cluster's time. */
-    content.allowance = NULL;
-    content.dated_ms = 0;
-    content.misdated = false;
-    object.kind = steps[w->step - STEP_FIRST].kind;
-    object.name = kl_pb_text(record->name[0] != 0 ? record->name : name);
-    object.record = &content;
-    object.current = current->meta->attributes;
-    piece.what_case = KLUIS__ARCHIVE__PIECE__WHAT_OBJECT;
-    piece.object = &object;
-    st = put(w, &piece);
-    kl_arena_rewind(w->call->arena, mark);
-    return st;
-}
-
-static bool add_object(void *arg, const char *name, const Kluis__Store__ObjectRecord *object)
-{
-    struct writer *w = arg;
-
-    w->st = kl_call_awaited(w->call);
-    if (w->st != KL_OK) {
-        return false;
-    }
-    (void)snprintf(w->name, sizeof w->name, "%s", name);
-    if (object->managed) {
-        return true; /* The key and secret of a certificate are restored with the certificate. */
-    }
-    if (object->pending && !w->with_requests) {
-        return true; /* The object only marks a signing request as deleted. */
-    }
-    w->st = put_object(w, name, object);
-    w->objects++;
-    w->within = true;
-    if (w->st == KL_OK && !w->full) {
-        w->st = put_versions(w, object);
-    }
-    w->cut = w->full;
-    return w->st == KL_OK && !w->cut;
-}
-
-/* Continues with the versions of the object at which the previous part ended. */
-static enum kl_status resume_object(struct writer *w)
-{
-    const struct step *s = &steps[w->step - STEP_FIRST];
-    Kluis__Store__ObjectRecord *object = NULL;
-    enum kl_status st =
-        kl_core_object(&w->read.view, w->call->arena, kl_pb_view(w->vault->vault_id), s->kind,
-                       w->name, s->want, &object);
-
-    st = st == KL_OK ? put_versions(w, object) : st;
-    return st == KL_NOT_FOUND ? KL_CORRUPT : st;
-}
-
-static enum kl_status walk(struct writer *w)
-{
-    const struct step *s = &steps[w->step - STEP_FIRST];
-    const struct kl_bytes vault_id = kl_pb_view(w->vault->vault_id);
-    enum kl_status st = w->within ? resume_object(w) : KL_OK;
-
-    if (st != KL_OK || w->full) {
-        return st;
-    }
-    w->cut = false;
-    if (s->item == 0) {
-        st = kl_core_objects(&w->read.view, vault_id, s->kind, s->want, w->name, add_object, w);
-    } else if (s->item != KL_ITEM_REQUEST || w->with_requests) {
-        st = kl_core_items(&w->read.view, vault_id, s->item, w->name, add_item, w);
-    }
-    st = st == KL_OK ? w->st : st;
-    if (st == KL_OK && !w->cut) {
-        w->step++;
-        w->name[0] = '\0';
-    }
-    return st;
-}
-
-/* ---- pages ---- */
-
-static enum kl_status put_carried_key(struct writer *w)
-{
-    const uint8_t *key = NULL;
-    const enum kl_status st = kl_backup_key_to_carry(w->call, &key);
-
-    if (st != KL_OK) {
-        return st;
-    }
-    /* A replica that lags can still be below the level at which the backup began. */
-    return key == NULL ? KL_UNAVAILABLE : kl_buf_put(&w->plain, key, KL_CARRIED_KEY_LEN);
-}
-
-static enum kl_status fill_part(struct writer *w, bool *last)
-{
-    enum kl_status st;
-
-    kl_buf_clear(&w->plain);
-    st = kl_archive_carried_len(w->archive, &w->place) != 0 ? put_carried_key(w) : KL_OK;
-    w->full = *last = false;
-    while (st == KL_OK && !w->full && !*last) {
-        if (w->step == STEP_VAULT) {
-            st = put_vault(w);
-            w->step++;
-        } else if (w->step < STEP_END) {
-            st = walk(w);
-        } else {
-            st = put_end(w);
-            *last = true;
-        }
-    }
-    return st;
-}
-
-static enum kl_status fill_page(struct writer *w, struct kl_buf *parts, bool *last)
-{
-    uint32_t level = KL_LEVEL_1;
-    enum kl_status st = kl_core_level(&w->read.view, &level);
-
-    w->with_requests = level >= KL_LEVEL_20;
-    *last = false;
-    while (st == KL_OK && !*last && parts->len < KL_ARCHIVE_PAGE_BYTES) {
-        st = fill_part(w, last);
-        st = st == KL_OK
-                 ? kl_archive_put(w->archive, &w->place, *last, kl_buf_bytes(&w->plain), parts)
-                 : st;
-    }
-    return st;
-}
+/* ---- cursors ---- */
 
 enum kl_status kl_cursor_write(struct kl_arena *arena, const struct kl_archive *archive,
                                const struct kl_archive_place *place, Kluis__Archive__Cursor *c,
@@ -427,40 +73,23 @@ enum kl_status kl_cursor_read(struct kl_call *call, const struct kl_archive *arc
     return KL_OK;
 }
 
-static enum kl_status write_cursor(const struct writer *w, ProtobufCBinaryData *slot)
+static enum kl_status write_cursor(const struct page *p, ProtobufCBinaryData *slot)
 {
-    Kluis__Archive__Cursor c = KLUIS__ARCHIVE__CURSOR__INIT;
+    Kluis__Archive__Cursor c = kl_vault_writer_cursor(&p->writer);
 
-    c.step = w->step;
-    c.name = kl_pb_text(w->name);
-    c.objects = w->objects;
-    c.versions = w->versions;
-    c.apart = w->apart;
-    /* A version id of one byte, which no real version has, means that the object was started but
-     * none of its versions was written yet. */
-    c.version_id = kl_pb_data(kl_bytes_of(w->version_id, !w->within ? 0 : w->any ? KL_ID_LEN : 1));
-    return kl_cursor_write(w->call->arena, w->archive, &w->place, &c, slot);
+    return kl_cursor_write(p->call->arena, p->archive, &p->writer.place, &c, slot);
 }
 
-static enum kl_status read_cursor(struct writer *w, ProtobufCBinaryData from)
+static enum kl_status read_cursor(struct page *p, ProtobufCBinaryData from)
 {
     Kluis__Archive__Cursor *c = NULL;
-    enum kl_status st = kl_cursor_read(w->call, w->archive, from, STEP_END, &w->place, &c);
+    const enum kl_status st = kl_cursor_read(p->call, p->archive, from, kl_vault_writer_last_step(),
+                                             &p->writer.place, &c);
 
-    if (st != KL_OK) {
-        return st;
+    if (st == KL_OK) {
+        kl_vault_writer_resume(&p->writer, c);
     }
-    w->step = c->step;
-    memcpy(w->name, c->name, strlen(c->name) + 1);
-    w->within = c->version_id.len != 0;
-    w->any = c->version_id.len == KL_ID_LEN;
-    w->apart = c->apart;
-    if (w->any) {
-        memcpy(w->version_id, c->version_id.data, KL_ID_LEN);
-    }
-    w->objects = c->objects;
-    w->versions = c->versions;
-    return KL_OK;
+    return st;
 }
 
 /* ---- RPC handlers ---- */
@@ -615,54 +244,54 @@ enum kl_status kl_backup_read_pinned(struct kl_call *call, const struct kl_archi
  * destroyed. A rotation waits only for the leader's pins, so another replica can still hold such a
  * state, and no retry could decrypt it.
  */
-static enum kl_status check_root_exists(const struct writer *w, enum kl_status st)
+static enum kl_status check_root_exists(const struct page *p, enum kl_status st)
 {
-    return st == KL_SEALED && kl_wrapped_key_root(kl_pb_view(w->vault->wrapped_key)) <
-                                  kl_keyring_root(w->call->keyring)
-               ? kl_call_field(w->call, KL_NOT_FOUND, "head",
+    return st == KL_SEALED && kl_wrapped_key_root(kl_pb_view(p->writer.vault->wrapped_key)) <
+                                  kl_keyring_root(p->call->keyring)
+               ? kl_call_field(p->call, KL_NOT_FOUND, "head",
                                "the root key was rotated after the backup began; begin again")
                : st;
 }
 
 /* Opens the header, which must name the current backup key. A backup that began before a reseal
  * would open with the old seal, whose holder could also forge a header for any pinned state. */
-static enum kl_status open_head(struct writer *w, ProtobufCBinaryData head)
+static enum kl_status open_head(struct page *p, ProtobufCBinaryData head)
 {
-    enum kl_status st = kl_backup_key_check(w->call, NULL);
+    enum kl_status st = kl_backup_key_check(p->call, NULL);
 
     if (st != KL_OK) {
         return st;
     }
-    st = kl_backup_open(w->call, head, NULL, NULL, &w->archive);
+    st = kl_backup_open(p->call, head, NULL, NULL, &p->archive);
     if (st != KL_OK) {
         return st;
     }
-    return kl_recovery_is_current_id(w->call->keyring,
+    return kl_recovery_is_current_id(p->call->keyring,
                                      kl_bytes_of(head.data + KL_ARCHIVE_AT_KEY_ID, KL_ID_LEN))
                ? KL_OK
-               : kl_call_field(w->call, KL_NOT_FOUND, "head",
+               : kl_call_field(p->call, KL_NOT_FOUND, "head",
                                "the backup key was replaced after the backup began; begin again");
 }
 
 /* Opens the pinned state, and checks that the backup is of the vault that has this name now,
  * because the caller's permissions were checked for that vault. */
-static enum kl_status open_state(struct writer *w, const char *name)
+static enum kl_status open_state(struct page *p, const char *name)
 {
-    const struct kl_archive_head *head = kl_archive_head(w->archive);
+    const struct kl_archive_head *head = kl_archive_head(p->archive);
     Kluis__Store__VaultRecord *now = NULL;
-    enum kl_status st = kl_read_vault(w->call, name, KL_WANT_LIVE, &now);
+    enum kl_status st = kl_read_vault(p->call, name, KL_WANT_LIVE, &now);
 
     if (st == KL_OK && strcasecmp(head->vault, name) != 0) {
-        st = kl_call_field(w->call, KL_INVALID_ARGUMENT, "head",
+        st = kl_call_field(p->call, KL_INVALID_ARGUMENT, "head",
                            "the header must come from a backup of this vault");
     }
-    st = st == KL_OK ? kl_backup_read_pinned(w->call, w->archive, &w->read) : st;
+    st = st == KL_OK ? kl_backup_read_pinned(p->call, p->archive, &p->read) : st;
     if (st == KL_OK) {
-        st = kl_core_vault(&w->read.view, w->call->arena, name, KL_WANT_LIVE, &w->vault);
+        st = kl_core_vault(&p->read.view, p->call->arena, name, KL_WANT_LIVE, &p->writer.vault);
         if (st == KL_OK &&
-            !kl_bytes_eq(kl_pb_view(w->vault->vault_id), kl_pb_view(now->vault_id))) {
+            !kl_bytes_eq(kl_pb_view(p->writer.vault->vault_id), kl_pb_view(now->vault_id))) {
             st = kl_call_field(
-                w->call, KL_NOT_FOUND, "head",
+                p->call, KL_NOT_FOUND, "head",
                 "the header is from a backup of an earlier vault with this name; begin again");
         }
     }
@@ -670,59 +299,83 @@ static enum kl_status open_state(struct writer *w, const char *name)
 }
 
 /* Tells the caller whose backup this is, and what its schedule promises. */
-static enum kl_status describe_origin(const struct writer *w, Kluis__V1__BackupReadResponse *r)
+static enum kl_status describe_origin(const struct page *p, Kluis__V1__BackupReadResponse *r)
 {
-    struct kl_call *call = w->call;
+    struct kl_call *call = p->call;
     Kluis__Store__GroupRecord *group = NULL;
     uint8_t identity[KL_ID_LEN];
     enum kl_status st = kl_cluster_identity(call->node, identity);
 
-    st = st == KL_OK ? kl_core_group(&w->read.view, call->arena, &group) : st;
+    st = st == KL_OK ? kl_core_group(&p->read.view, call->arena, &group) : st;
     if (st != KL_OK) {
         return st;
     }
     r->cluster_identity = kl_arena_bytes(call->arena, kl_bytes_of(identity, sizeof identity));
-    r->vault_id = w->vault->vault_id;
+    r->vault_id = p->writer.vault->vault_id;
     r->scheduled = call->by_schedule;
-    if (call->by_schedule && w->vault->backup != NULL) {
-        r->every_ms = w->vault->backup->every_s * group->day_ms / (KL_DAY_MS / 1000);
-        r->keep = w->vault->backup->keep;
+    if (call->by_schedule && p->writer.vault->backup != NULL) {
+        r->every_ms = p->writer.vault->backup->every_s * group->day_ms / (KL_DAY_MS / 1000);
+        r->keep = p->writer.vault->backup->keep;
     }
     return KL_OK;
+}
+
+static enum kl_status is_awaited(const void *call)
+{
+    return kl_call_awaited(call);
+}
+
+static enum kl_status fill_page(struct page *p, struct kl_buf *parts, bool *last)
+{
+    struct kl_vault_writer *w = &p->writer;
+
+    if (kl_archive_carried_len(p->archive, &w->place) != 0) {
+        const enum kl_status st = kl_backup_key_to_carry(p->call, &w->carried_key);
+
+        if (st != KL_OK) {
+            return st;
+        }
+        if (w->carried_key == NULL) {
+            /* A replica that lags can still be below the level at which the backup began. */
+            return KL_UNAVAILABLE;
+        }
+    }
+    w->archive = p->archive;
+    w->view = p->read.view;
+    return kl_vault_writer_page(w, parts, last);
 }
 
 enum kl_status kl_plan_backup_read(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__BackupReadRequest *req = (const void *)call->request;
     Kluis__V1__BackupReadResponse *r = kl_response(call);
-    struct writer w = {.call = call,
-                       .plain = KL_BUF(KL_ARCHIVE_PLAIN_MAX),
-                       .payload = KL_BUF(KL_RECORD_MAX),
-                       .st = KL_OK};
-    struct kl_buf parts = KL_BUF(KL_ARCHIVE_PAGE_BYTES + KL_ARCHIVE_PART_MAX);
+    struct page p = {.call = call,
+                     .writer = {.arena = call->arena,
+                                .keyring = call->keyring,
+                                .may_continue = is_awaited,
+                                .arg = call}};
+    struct kl_buf parts = KL_BUF(KL_VAULT_PAGE_MAX);
     bool last = false;
     enum kl_status st = r == NULL ? KL_NO_MEMORY : call->charge(call, 2 * parts.max);
 
     plan->step = KL_STEP_REPLY;
     (void)snprintf(call->subject, sizeof call->subject, "%.*s", KL_VAULT_NAME_MAX, req->vault);
-    st = st == KL_OK ? open_head(&w, req->head) : st;
-    st = st == KL_OK ? read_cursor(&w, req->cursor) : st;
-    st = st == KL_OK ? open_state(&w, req->vault) : st;
-    st = st == KL_OK ? check_root_exists(&w, fill_page(&w, &parts, &last)) : st;
-    st = st == KL_OK && !last ? write_cursor(&w, &r->cursor) : st;
-    st = st == KL_OK && last ? describe_origin(&w, r) : st;
+    st = st == KL_OK ? open_head(&p, req->head) : st;
+    st = st == KL_OK ? read_cursor(&p, req->cursor) : st;
+    st = st == KL_OK ? open_state(&p, req->vault) : st;
+    st = st == KL_OK ? check_root_exists(&p, fill_page(&p, &parts, &last)) : st;
+    st = st == KL_OK && !last ? write_cursor(&p, &r->cursor) : st;
+    st = st == KL_OK && last ? describe_origin(&p, r) : st;
     if (st == KL_OK) {
         r->parts = kl_arena_take(call->arena, &parts);
-        r->objects = w.objects;
-        r->versions = w.versions;
-        r->vault_created_ms = w.vault->created_ms;
+        r->objects = p.writer.objects;
+        r->versions = p.writer.versions;
+        r->vault_created_ms = p.writer.vault->created_ms;
     }
-    if (w.read.store.kv != NULL) {
-        kl_group_read_pinned_end(call->group, &w.read);
+    if (p.read.store.kv != NULL) {
+        kl_group_read_pinned_end(call->group, &p.read);
     }
-    kl_archive_free(w.archive);
-    kl_buf_wipe(&w.plain);
-    kl_buf_wipe(&w.payload);
+    kl_archive_free(p.archive);
     kl_buf_wipe(&parts);
     return st;
 }
