@@ -151,3 +151,19 @@ BIO *kl_pem_take(BIO *file)
     errno = error == 0 ? ENOMEM : error;
     return pem;
 }
+
+enum kl_status kl_text_put_shell_word(struct kl_buf *out, const char *text)
+{
+    static const char plain[] =
+        "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-:";
+    enum kl_status st;
+
+    if (text[0] != '\0' && text[strspn(text, plain)] == '\0') {
+        return kl_buf_put(out, text, strlen(text));
+    }
+    st = kl_buf_put(out, "'", 1);
+    for (; st == KL_OK && *text != '\0'; text++) {
+        st = *text == '\'' ? kl_buf_put(out, "'\\''", 4) : kl_buf_put(out, text, 1);
+    }
+    return st == KL_OK ? kl_buf_put(out, "'", 1) : st;
+}

@@ -1,8 +1,8 @@
-/* Decodes text files as editors and Windows tools save them. */
+/* Decodes text files as editors and Windows tools save them, and quotes text for a shell. */
 #ifndef KL_TEXT_H
 #define KL_TEXT_H
 
-#include "common/bytes.h"
+#include "common/buf.h"
 
 #include <openssl/types.h>
 
@@ -27,6 +27,8 @@ bool kl_text_decode(struct kl_bytes file, char *out);
 /* Shortens a string by the pair of single or double quotes around it, if there is one. Returns its
  * new start. */
 char *kl_text_unquote(char *text);
+/* Appends the text as one word for a POSIX shell, in single quotes if it needs them. */
+KL_MUST_USE enum kl_status kl_text_put_shell_word(struct kl_buf *out, const char *text);
 
 /* Returns a memory BIO with the lines of a PEM text, or NULL if memory runs out. Each part of the
  * text may have a byte order mark, be in UTF-16, and have any line ends, because such files are

@@ -397,23 +397,6 @@ enum kl_status kl_dev_prepare(const struct kl_dev_options *o, char *config_path,
 
 /* ---- the settings for clients ---- */
 
-/* Appends the text as one word for a POSIX shell, in single quotes if it needs them. */
-static enum kl_status put_word(struct kl_buf *out, const char *text)
-{
-    static const char plain[] =
-        "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-:";
-    enum kl_status st;
-
-    if (text[0] != '\0' && text[strspn(text, plain)] == '\0') {
-        return kl_buf_put(out, text, strlen(text));
-    }
-    st = kl_buf_put(out, "'", 1);
-    for (; st == KL_OK && *text != '\0'; text++) {
-        st = *text == '\'' ? kl_buf_put(out, "'\\''", 4) : kl_buf_put(out, text, 1);
-    }
-    return st == KL_OK ? kl_buf_put(out, "'", 1) : st;
-}
-
 /* Returns the loopback address at which clients reach the node. */
 static const char *client_host(const struct kl_node *node)
 {
@@ -480,9 +463,9 @@ static enum kl_status put_env(struct kl_buf *out, const struct kl_node *node, co
                        dir);
     st = st == KL_OK ? put_cloud(out, node, access->tenant) : st;
     st = st == KL_OK ? kl_buf_printf(out, "export AZURE_CLIENT_ID=") : st;
-    st = st == KL_OK ? put_word(out, access->service.name) : st;
+    st = st == KL_OK ? kl_text_put_shell_word(out, access->service.name) : st;
     st = st == KL_OK ? kl_buf_printf(out, "\nexport AZURE_CLIENT_SECRET=") : st;
-    st = st == KL_OK ? put_word(out, access->service.secret) : st;
+    st = st == KL_OK ? kl_text_put_shell_word(out, access->service.secret) : st;
     return st != KL_OK ? st
                        : kl_buf_printf(out,
                                        "\nexport ARM_TENANT_ID=%s\n"
@@ -618,7 +601,7 @@ bool kl_dev_announce(struct kl_node *node, const char *dir, unsigned attempt)
                "cannot set up the service principal and the portal user why=\"%s\"", err);
     }
     err[0] = '\0';
-    st = put_word(&quoted, dir);
+    st = kl_text_put_shell_word(&quoted, dir);
     st = st == KL_OK ? kl_buf_put(&quoted, "", 1) : st;
     if (st == KL_OK) {
         const char *word = (const char *)quoted.ptr;
