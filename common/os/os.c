@@ -10,6 +10,7 @@
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum { US_PER_S = 1000000, NS_PER_US = 1000 };
@@ -27,6 +28,11 @@ bool kl_os_sync_dir(const char *dir)
     return synced;
 }
 
+static bool is_unsupported(int error)
+{
+    return error == EINVAL || error == ENOTSUP || error == ENOSYS;
+}
+
 bool kl_os_sync_parent(const char *path)
 {
     char copy[PATH_MAX];
@@ -35,7 +41,37 @@ bool kl_os_sync_parent(const char *path)
         errno = ENAMETOOLONG;
         return false;
     }
-    return kl_os_sync_dir(dirname(copy));
+    /* EBADF comes from file systems that flush only what is open for writing. */
+    return kl_os_sync_dir(dirname(copy)) || is_unsupported(errno) || errno == EBADF;
+}
+
+bool kl_os_sync_file(int fd)
+{
+    int copy;
+
+    if (fsync(fd) == 0) {
+        return true;
+    }
+    copy = is_unsupported(errno) ? fcntl(fd, F_DUPFD_CLOEXEC, 0) : -1;
+    return copy >= 0 && close(copy) == 0;
+}
+
+bool kl_os_rename_new(const char *from, const char *to)
+{
+    struct stat there;
+
+    if (renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) == 0) {
+        return true;
+    }
+    if (errno != EEXIST && link(from, to) == 0) {
+        (void)unlink(from);
+        return true;
+    }
+    if (errno == EEXIST || lstat(to, &there) == 0) {
+        errno = EEXIST;
+        return false;
+    }
+    return errno == ENOENT && rename(from, to) == 0;
 }
 
 bool kl_os_write_all(int fd, struct kl_bytes bytes)
@@ -95,7 +131,7 @@ bool kl_os_copy(int from, int to)
              kl_os_write_all(to, kl_bytes_of(block, n));
     }
     explicit_bzero(block, sizeof block);
-    return ok && fsync(to) == 0;
+    return ok && kl_os_sync_file(to);
 }
 
 const char *kl_os_temporary_dir(void)

@@ -14,8 +14,16 @@
 /* Flushes the entries of a directory, so that a created, renamed or removed name survives a crash. */
 bool kl_os_sync_dir(const char *dir);
 
-/* Flushes the entries of the directory that contains `path`. */
+/* Flushes the entries of the directory that contains `path`. Unlike kl_os_sync_dir(), it also
+ * succeeds on a file system that cannot do that, such as some network shares. */
 bool kl_os_sync_parent(const char *path);
+
+/* Flushes a file. On a file system without fsync(), it reports the errors that close() would. */
+bool kl_os_sync_file(int fd);
+
+/* Renames a file, but fails with EEXIST if `to` exists. That check is atomic if the file system has
+ * RENAME_NOREPLACE or hard links. With the latter, a crash can leave the file with both names. */
+bool kl_os_rename_new(const char *from, const char *to);
 
 /* Writes all bytes, continuing after short writes and signals. It does not flush them. */
 bool kl_os_write_all(int fd, struct kl_bytes bytes);
@@ -29,7 +37,7 @@ bool kl_os_read_all(int fd, void *out, size_t room, size_t *len);
  * buffer of stdio. Returns NULL with errno set. */
 BIO *kl_os_open_bio(const char *path);
 
-/* Copies the rest of a file, which may be a secret, and flushes the copy. */
+/* Copies the rest of a file, which may be a secret, and flushes the copy with kl_os_sync_file(). */
 bool kl_os_copy(int from, int to);
 
 /* Returns the directory for large temporary files: $TMPDIR, or /var/tmp. */

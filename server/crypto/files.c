@@ -17,9 +17,8 @@ enum { KEPT_MAX = 100, SUFFIX_LEN = 8 };
  * loses its data. */
 static bool sync_directory(const char *path)
 {
-    /* The caller may be allowed to write to the directory but not to list it, and some file systems
-     * cannot flush a directory. */
-    return kl_os_sync_parent(path) || errno == EACCES || errno == EINVAL;
+    /* The caller may be allowed to write to the directory but not to list it. */
+    return kl_os_sync_parent(path) || errno == EACCES;
 }
 
 /* Renames `temporary` to `path`, but fails if `path` exists. */
