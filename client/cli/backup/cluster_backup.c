@@ -13,15 +13,13 @@
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
 #include "common/formats/archive.h"
+#include "common/fs/work_file.h"
 #include "common/names.h"
 #include "common/os/os.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/file.h>
-#include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -371,34 +369,28 @@ static int save_all(struct saver *s)
     return code;
 }
 
-/* Opens and locks the .part file, so that two backups cannot mix their output. The inode check
- * detects that another backup renamed the file before this one got the lock. */
+/* Creates and locks the .part file, so that two backups cannot mix their output. */
 static int open_part(struct saver *s)
 {
-    int fd = open(s->part, O_WRONLY | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0600);
-    struct stat mine;
-    struct stat there;
-    int code = KL_CLI_OK;
+    struct kl_work_file part;
+    int code;
 
-    if (fd < 0) {
-        return local_failure(s);
+    if (!kl_work_file_open(s->part, 0, &part)) {
+        return errno != EWOULDBLOCK
+                   ? local_failure(s)
+                   : kl_cli_complain(
+                         s->cli, KL_CLI_LOCAL_IO,
+                         "%s: another backup is writing this file; wait until it has finished",
+                         part.path);
     }
-    if (flock(fd, LOCK_EX | LOCK_NB) != 0 || fstat(fd, &mine) != 0 || stat(s->part, &there) != 0 ||
-        mine.st_ino != there.st_ino || mine.st_dev != there.st_dev) {
-        code = kl_cli_complain(
-            s->cli, KL_CLI_LOCAL_IO,
-            "%s: another backup is writing this file; wait until it has finished", s->part);
-    } else if (mine.st_nlink > 1) {
-        (void)unlink(s->part);
-        code = kl_cli_complain(
-            s->cli, KL_CLI_LOCAL_IO,
-            "%s was a second name of another file, which is kept; run the command again", s->part);
-    } else if (ftruncate(fd, 0) != 0 || fchmod(fd, 0600) != 0 || (s->f = fdopen(fd, "w")) == NULL) {
-        code = local_failure(s);
+    static_assert(sizeof s->part >= sizeof part.path);
+    memcpy(s->part, part.path, sizeof part.path);
+    s->f = fdopen(part.fd, "w");
+    if (s->f != NULL) {
+        return KL_CLI_OK;
     }
-    if (code != KL_CLI_OK) {
-        (void)close(fd);
-    }
+    code = local_failure(s);
+    kl_work_file_discard(&part);
     return code;
 }
 
@@ -427,7 +419,7 @@ static int save(struct saver *s)
         return code;
     }
     code = save_all(s);
-    if (code == KL_CLI_OK && (fflush(s->f) != 0 || fsync(fileno(s->f)) != 0)) {
+    if (code == KL_CLI_OK && (fflush(s->f) != 0 || !kl_os_sync_file(fileno(s->f)))) {
         code = local_failure(s);
     }
     code = code == KL_CLI_OK ? publish(s) : code;

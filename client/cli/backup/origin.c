@@ -115,7 +115,7 @@ bool kl_cli_origin_write(int dir, const struct kl_cli_backup_file *file)
     if (fd < 0) {
         return false;
     }
-    written = kl_os_write_all(fd, kl_bytes_of(text, len)) && fsync(fd) == 0;
+    written = kl_os_write_all(fd, kl_bytes_of(text, len)) && kl_os_sync_file(fd);
     return close(fd) == 0 && written;
 }
 

@@ -4,6 +4,7 @@
 #include "client/cli/rpc/rpc.h"
 #include "client/cli/util/times.h"
 #include "client/cli/util/util.h"
+#include "common/fs/work_file.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -187,10 +188,18 @@ static int remove_file(const struct kl_cli_history *h, const char *name)
                                "%s/%s was kept, because its removal could not be audited", h->dir,
                                name);
     }
-    if (unlinkat(h->fd, name, 0) != 0 && errno != ENOENT) {
+    if (unlinkat(h->fd, name, 0) == 0 || errno == ENOENT) {
+        kl_cli_origin_remove(h->fd, name);
+        return KL_CLI_OK;
+    }
+    if (!kl_file_is_fixed(errno)) {
         return failed(h, "remove", name);
     }
-    kl_cli_origin_remove(h->fd, name);
+    kl_cli_warn(
+        h->cli,
+        "kluis backup run: warning: %s/%s is kept, because the storage forbids removing it: "
+        "%s; if it locks files for a period, raise --keep to cover that period\n",
+        h->dir, name, strerror(errno));
     return KL_CLI_OK;
 }
 

@@ -3,7 +3,8 @@
  * command is in cluster/seal.c.
  *
  * The file is named cluster-ID.recovery. It is written to .cluster-ID.new, which also serves as the
- * lock between writers, and then renamed.
+ * lock between writers, and then renamed. Where the storage forbids replacing it, each later revision
+ * of the keyring gets a file of its own, cluster-ID.REVISION.recovery.
  */
 #include "client/cli/backup/backup.h"
 #include "client/cli/cluster/cluster.h"
@@ -12,6 +13,7 @@
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
 #include "common/formats/recovery_file.h"
+#include "common/fs/work_file.h"
 #include "common/names.h"
 #include "common/os/os.h"
 
@@ -72,15 +74,52 @@ int kl_cli_directory_of(struct kl_cli *cli, const char *path, const char **dir)
     return code;
 }
 
+static int write_failed(struct kl_cli *cli, const char *path)
+{
+    return kl_cli_complain(cli, KL_CLI_LOCAL_IO, "cannot write %s: %s", path, strerror(errno));
+}
+
+/* Writes the file under the name `path` if check_existing() agrees. Sets *fixed, and changes
+ * nothing, if the storage forbids replacing the file that is there. `fixed` may be NULL. */
+static int store_as(struct kl_cli *cli, const char *next, const char *path, struct kl_bytes bytes,
+                    const struct kl_recovery_file *file, uint64_t *seen, bool *fixed)
+{
+    struct kl_work_file work;
+    bool replace = false;
+    int code;
+
+    if (!kl_work_file_open(next, KL_WORK_WAIT, &work)) {
+        return write_failed(cli, path);
+    }
+    code = check_existing(cli, path, bytes, file, seen, &replace);
+    if (code != KL_CLI_OK || !replace ||
+        (code = kl_cli_set_access(cli, work.fd, path, kl_cli_file_access(cli))) != KL_CLI_OK) {
+        goto out;
+    }
+    if (!kl_os_write_all(work.fd, bytes) || !kl_os_sync_file(work.fd)) {
+        code = write_failed(cli, path);
+    } else if (rename(work.path, path) == 0) {
+        (void)kl_os_sync_parent(path);
+        (void)close(work.fd);
+        return KL_CLI_OK;
+    } else if (fixed != NULL && kl_file_is_fixed(errno)) {
+        *fixed = true;
+    } else {
+        code = write_failed(cli, path);
+    }
+out:
+    kl_work_file_discard(&work);
+    return code;
+}
+
 int kl_cli_recovery_store(struct kl_cli *cli, const char *dir, struct kl_bytes bytes,
                           uint64_t *seen, const char **path)
 {
     struct kl_recovery_file file;
     char id[KL_ID_HEX_LEN + 1];
     const char *next;
-    bool replace = false;
+    bool fixed = false;
     int code;
-    int fd;
 
     if (kl_recovery_parse(bytes, &file) != KL_OK) {
         return kl_cli_complain(cli, KL_CLI_INTERNAL,
@@ -90,25 +129,13 @@ int kl_cli_recovery_store(struct kl_cli *cli, const char *dir, struct kl_bytes b
     kl_hex_encode(file.cluster_id, KL_ID_LEN, id);
     *path = kl_cli_format(cli, "%s/cluster-%s.recovery", dir, id);
     next = kl_cli_format(cli, "%s/.cluster-%s.new", dir, id);
-    fd = kl_cli_lock_file(next, true);
-    if (fd < 0) {
-        return kl_cli_complain(cli, KL_CLI_LOCAL_IO, "cannot write %s: %s", *path, strerror(errno));
+    code = store_as(cli, next, *path, bytes, &file, seen, &fixed);
+    if (!fixed) {
+        return code;
     }
-    code = check_existing(cli, *path, bytes, &file, seen, &replace);
-    if (code == KL_CLI_OK && replace) {
-        code = kl_cli_set_access(cli, fd, *path, kl_cli_file_access(cli));
-    }
-    if (code == KL_CLI_OK && replace) {
-        code = ftruncate(fd, 0) == 0 && kl_os_write_all(fd, bytes) && fsync(fd) == 0
-                   ? kl_cli_rename(cli, next, *path)
-                   : kl_cli_complain(cli, KL_CLI_LOCAL_IO, "cannot write %s: %s", *path,
-                                     strerror(errno));
-    }
-    if (code != KL_CLI_OK || !replace) {
-        (void)unlink(next);
-    }
-    (void)close(fd);
-    return code;
+    *path = kl_cli_format(cli, "%s/cluster-%s.%llu.recovery", dir, id,
+                          (unsigned long long)file.revision);
+    return store_as(cli, next, *path, bytes, &file, seen, NULL);
 }
 
 /* ---- the cluster ---- */

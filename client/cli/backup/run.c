@@ -26,6 +26,7 @@
 #include "client/cli/util/util.h"
 #include "client/cli/vaults/vaults.h"
 #include "common/formats/archive.h"
+#include "common/fs/work_file.h"
 #include "common/names.h"
 
 #include <dirent.h>
@@ -404,10 +405,22 @@ static void clean_up_leftovers(const struct run *r, json_t *vaults)
     }
 }
 
+/* Returns the path for a vault's complete backup before it is dated. It avoids leftovers that
+ * name_leftover() could not rename. */
+static const char *undated_path(const struct run *r, const char *vault)
+{
+    const char *path = path_in(r, BEGUN, vault, "");
+
+    for (unsigned i = 2; i <= KL_WORK_NAMES_MAX && is_regular(r, strrchr(path, '/') + 1); i++) {
+        path = path_in(r, BEGUN, vault, kl_cli_format(r->cli, ".%u", i));
+    }
+    return path;
+}
+
 static int back_up(struct run *r, const char *vault)
 {
     const struct kluis_backup_options options = {.progress = show, .arg = r};
-    const char *path = path_in(r, BEGUN, vault, "");
+    const char *path = undated_path(r, vault);
     struct kluis_backup *backup = NULL;
     enum kluis_status st;
     int code;
@@ -428,8 +441,8 @@ static int back_up(struct run *r, const char *vault)
     /* The disk may be full, so remove the partial backup to leave room for the other vaults. */
     if (st == KLUIS_IO) {
         (void)kluis_vault_backup_cancel(r->cli->client, vault, path);
-        (void)unlink(path_in(r, BEGUN, vault, ".part"));
-        (void)unlink(path_in(r, BEGUN, vault, ".part.at"));
+        (void)unlink(kl_cli_format(r->cli, "%s.part", path));
+        (void)unlink(kl_cli_format(r->cli, "%s.part.at", path));
     }
     kluis_backup_free(backup);
     return code;
@@ -439,23 +452,22 @@ static int back_up(struct run *r, const char *vault)
 static int back_up_named(struct run *r, const char *vault)
 {
     char folded[KL_VAULT_NAME_MAX + 1];
-    const char *lock;
+    struct kl_work_file lock;
     int code;
-    int fd;
 
     kl_name_fold(vault, folded, sizeof folded);
-    lock = path_in(r, ".lock-", folded, "");
-    fd = kl_cli_lock_file(lock, r->cli->args.given[KL_OPT_WAIT]);
-    if (fd < 0) {
+    /* Write-once storage can use up all names for the lock. The partial file has its own. */
+    if (!kl_work_file_open(path_in(r, ".lock-", folded, ""),
+                           r->cli->args.given[KL_OPT_WAIT] ? KL_WORK_WAIT : 0, &lock) &&
+        errno != EEXIST) {
         return errno == EWOULDBLOCK
                    ? kl_cli_complain(r->cli, KL_CLI_CONFLICT, "%s: another run is backing up %s",
                                      r->dir, vault)
-                   : kl_cli_complain(r->cli, KL_CLI_LOCAL_IO, "%s: %s", lock, strerror(errno));
+                   : kl_cli_complain(r->cli, KL_CLI_LOCAL_IO, "%s: %s", lock.path, strerror(errno));
     }
     name_leftover(r, vault);
     code = back_up(r, vault);
-    (void)unlink(lock);
-    (void)close(fd);
+    kl_work_file_discard(&lock);
     return code;
 }
 
@@ -587,7 +599,8 @@ static int back_up_cluster(const struct run *r)
     if (code != KL_CLI_OK) {
         return code;
     }
-    stem = kl_cli_copy_text(cli, recovery, (size_t)(strrchr(recovery, '.') - recovery));
+    stem =
+        kl_cli_copy_text(cli, recovery, (size_t)(strchr(strrchr(recovery, '/'), '.') - recovery));
     history.subject = strrchr(stem, '/') + 1;
     code = kl_cli_cluster_backup_dated(cli, stem, r->done, &made, history.origin.cluster);
     code = code == KL_CLI_OK ? add_to_history(r, made, &history) : code;

@@ -13,7 +13,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
-#include <sys/file.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -142,27 +141,9 @@ int kl_cli_set_access(struct kl_cli *cli, int fd, const char *path, struct kl_cl
     return KL_CLI_OK;
 }
 
-/* Moves the temporary file to its final name. Without `force` it uses link(), which never replaces
- * a file; on file systems without hard links it checks first and then renames. */
-static bool publish(const char *temporary, const char *path, bool force)
-{
-    struct stat st;
-
-    if (!force && link(temporary, path) == 0) {
-        (void)unlink(temporary);
-        return true;
-    }
-    if (!force && (errno == EEXIST || lstat(path, &st) == 0)) {
-        errno = EEXIST;
-        return false;
-    }
-    return rename(temporary, path) == 0;
-}
-
 bool kl_cli_rename_new(const char *from, const char *to)
 {
-    if (renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) != 0 &&
-        (errno == EEXIST || !publish(from, to, false))) {
+    if (!kl_os_rename_new(from, to)) {
         return false;
     }
     (void)kl_os_sync_parent(to);
@@ -200,13 +181,14 @@ static int write_file(struct kl_cli *cli, const char *path, const void *p, size_
         return write_failed(cli, path);
     }
     code = kl_cli_set_access(cli, fd, path, access);
-    if (code == KL_CLI_OK && (!kl_os_write_all(fd, kl_bytes_of(p, n)) || fsync(fd) != 0)) {
+    if (code == KL_CLI_OK && (!kl_os_write_all(fd, kl_bytes_of(p, n)) || !kl_os_sync_file(fd))) {
         code = write_failed(cli, path);
     }
     if (close(fd) != 0 && code == KL_CLI_OK) {
         code = write_failed(cli, path);
     }
-    if (code == KL_CLI_OK && !publish(temporary, path, force)) {
+    if (code == KL_CLI_OK &&
+        !(force ? rename(temporary, path) == 0 : kl_os_rename_new(temporary, path))) {
         code = write_failed(cli, path);
     }
     if (code != KL_CLI_OK) {
@@ -324,31 +306,4 @@ int kl_cli_password(struct kl_cli *cli, const char **out)
                                strcmp(path, "-") == 0 ? "standard input" : path);
     }
     return KL_CLI_OK;
-}
-
-int kl_cli_lock_file(const char *path, bool wait)
-{
-    for (;;) {
-        const int fd = open(path, O_WRONLY | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0600);
-        struct stat mine;
-        struct stat there;
-
-        if (fd < 0) {
-            return -1;
-        }
-        /* Any other flock() error means that the file system has no locks, so continue without
-         * one. */
-        if (flock(fd, LOCK_EX | (wait ? 0 : LOCK_NB)) != 0 && errno == EWOULDBLOCK) {
-            (void)close(fd);
-            errno = EWOULDBLOCK;
-            return -1;
-        }
-        /* The previous lock holder may have renamed or removed the file; in that case, open it
-         * again. */
-        if (fstat(fd, &mine) != 0 || (lstat(path, &there) == 0 && mine.st_ino == there.st_ino &&
-                                      mine.st_dev == there.st_dev)) {
-            return fd;
-        }
-        (void)close(fd);
-    }
 }

@@ -180,10 +180,6 @@ int kl_cli_rename(struct kl_cli *cli, const char *from, const char *to);
 /* Works like kl_cli_rename(), but never replaces a file. Returns false with errno set, to EEXIST if
  * the name is taken. On some file systems, a crash can leave the file with both names. */
 bool kl_cli_rename_new(const char *from, const char *to);
-/* Creates and locks a file. The caller must remove or rename the file before closing it. Returns
- * the descriptor, or -1 with errno set; EWOULDBLOCK means that another process holds the lock and
- * `wait` is false. */
-int kl_cli_lock_file(const char *path, bool wait);
 /* Writes DER data as PEM with the given label, or unchanged if --encoding is DER. */
 int kl_cli_write_encoded(struct kl_cli *cli, const char *path, const char *label,
                          struct kl_bytes der, bool force);

@@ -5,11 +5,13 @@
  * the number of bytes of PATH.part that are durable (8 bytes, big-endian), their SHA-256, and the
  * cursor for the next page. It is rewritten after every SAVE_BYTES, and when a call ends before the
  * backup is complete. Data that a crash leaves beyond the checkpoint is discarded.
+ * common/fs/work_file.h says when the partial file has another name.
  */
 #include "client/lib/backup/backup.h"
 
 #include "client/lib/client.h"
 #include "common/fs/files.h"
+#include "common/fs/work_file.h"
 #include "common/names.h"
 #include "common/os/os.h"
 
@@ -17,7 +19,6 @@
 #include <fcntl.h>
 #include <openssl/evp.h>
 #include <stdio.h>
-#include <sys/file.h>
 #include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
@@ -157,10 +158,10 @@ struct making {
     const char *path;
     const struct kluis_backup_options *options;
     struct kl_patience patience;
-    char *part, *at; /* the paths PATH.part and PATH.part.at */
-    int fd;          /* the open PATH.part */
-    EVP_MD_CTX *md;  /* the running SHA-256 of PATH.part */
-    uint64_t saved;  /* bytes of PATH.part that the checkpoint covers */
+    struct kl_work_file part;         /* PATH.part */
+    char at[PATH_MAX + sizeof ".at"]; /* the path PATH.part.at */
+    EVP_MD_CTX *md;                   /* the running SHA-256 of PATH.part */
+    uint64_t saved;                   /* bytes of PATH.part that the checkpoint covers */
     unsigned beginnings;
     bool begun; /* This call made the cluster keep a snapshot, which `head` identifies. */
     uint8_t head[KL_ARCHIVE_HEAD_LEN];
@@ -182,8 +183,8 @@ static enum kl_status restart_digest(struct making *m)
 
 static enum kl_status append(struct making *m, struct kl_bytes parts)
 {
-    if (!write_at(m->fd, parts.ptr, parts.len, m->sum.bytes)) {
-        return kl_file_failed(m->part);
+    if (!write_at(m->part.fd, parts.ptr, parts.len, m->sum.bytes)) {
+        return kl_file_failed(m->part.path);
     }
     m->sum.bytes += parts.len;
     return EVP_DigestUpdate(m->md, parts.ptr, parts.len) == 1 ? KL_OK : KL_CRYPTO;
@@ -209,14 +210,20 @@ static enum kl_status save(struct making *m)
     int fd;
     bool ok;
 
-    if (fdatasync(m->fd) != 0) {
-        return kl_file_failed(m->part);
+    if (!m->part.locked) {
+        return KL_OK; /* A later call could not tell whether this one is still running. */
+    }
+    if (!kl_os_sync_file(m->part.fd)) {
+        return kl_file_failed(m->part.path);
     }
     kl_put_be64(at, m->sum.bytes);
     if (!digest(m, at + 8)) {
         return KL_CRYPTO;
     }
     fd = open(m->at, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC | O_NOFOLLOW, 0600);
+    if (fd < 0 && kl_file_is_fixed(errno)) {
+        return KL_OK; /* The backup can continue without a newer checkpoint. */
+    }
     ok = fd >= 0 && write_at(fd, at, sizeof at, 0) &&
          write_at(fd, m->cursor.ptr, m->cursor.len, sizeof at);
     if (fd >= 0) {
@@ -239,7 +246,8 @@ static bool is_as_left(struct making *m, const uint8_t sum[SUM_LEN])
         const uint64_t left = m->sum.bytes - at;
         const size_t n = left < CHUNK_LEN ? (size_t)left : CHUNK_LEN;
 
-        ok = kl_file_read_at(m->fd, p, n, at) == (ssize_t)n && EVP_DigestUpdate(m->md, p, n) == 1;
+        ok = kl_file_read_at(m->part.fd, p, n, at) == (ssize_t)n &&
+             EVP_DigestUpdate(m->md, p, n) == 1;
     }
     kl_buf_wipe(&chunk);
     return ok && digest(m, found) && memcmp(found, sum, SUM_LEN) == 0; /* not secret */
@@ -256,12 +264,12 @@ static bool find_rest(struct making *m)
     if (fd >= 0) {
         (void)close(fd);
     }
-    if (n <= AT_LEN || fstat(m->fd, &st) != 0) {
+    if (n <= AT_LEN || fstat(m->part.fd, &st) != 0) {
         return false;
     }
     m->sum.bytes = m->saved = kl_get_be64(at);
     return m->sum.bytes >= KL_ARCHIVE_HEAD_LEN && m->sum.bytes <= (uint64_t)st.st_size &&
-           kl_file_read_at(m->fd, m->head, sizeof m->head, 0) == sizeof m->head &&
+           kl_file_read_at(m->part.fd, m->head, sizeof m->head, 0) == sizeof m->head &&
            is_as_left(m, at + 8) &&
            kl_buf_put(&m->cursor, at + AT_LEN, (size_t)n - AT_LEN) == KL_OK;
 }
@@ -394,36 +402,22 @@ static enum kl_status taken(const char *path)
     return KL_ALREADY_EXISTS;
 }
 
-/* Gives the finished file its final name. link() is tried first because it never replaces an
- * existing file; rename() is the fallback for file systems without hard links. */
+/* Gives the finished file its final name. */
 static enum kl_status publish(struct making *m)
 {
     const bool replace = m->options != NULL && m->options->replace;
-    struct stat st;
+    const off_t len = (off_t)m->sum.bytes;
 
-    if (ftruncate(m->fd, (off_t)m->sum.bytes) != 0 || fsync(m->fd) != 0) {
-        return kl_file_failed(m->part);
+    if ((lseek(m->part.fd, 0, SEEK_END) != len && ftruncate(m->part.fd, len) != 0) ||
+        !kl_os_sync_file(m->part.fd)) {
+        return kl_file_failed(m->part.path);
     }
-    if (!replace && link(m->part, m->path) == 0) {
-        (void)unlink(m->part);
-    } else if (!replace && lstat(m->path, &st) == 0) {
-        return taken(m->path);
-    } else if (rename(m->part, m->path) != 0) {
-        return kl_file_failed(m->path);
+    if (replace ? rename(m->part.path, m->path) != 0 : !kl_os_rename_new(m->part.path, m->path)) {
+        return errno == EEXIST ? taken(m->path) : kl_file_failed(m->path);
     }
     (void)unlink(m->at);
     (void)kl_os_sync_parent(m->path);
     return KL_OK;
-}
-
-/* Returns true if the locked file is still PATH.part and has no other name. Another process may
- * have published it between our open() and flock(). */
-static bool is_ours(const struct making *m)
-{
-    struct stat open_one, named;
-
-    return fstat(m->fd, &open_one) == 0 && lstat(m->part, &named) == 0 && open_one.st_nlink == 1 &&
-           open_one.st_ino == named.st_ino && open_one.st_dev == named.st_dev;
 }
 
 /* Fails if PATH.part holds something other than a backup, so an unrelated file is not
@@ -431,60 +425,51 @@ static bool is_ours(const struct making *m)
 static enum kl_status check_part(const struct making *m)
 {
     uint8_t magic[8];
-    const ssize_t n = kl_file_read_at(m->fd, magic, sizeof magic, 0);
+    const ssize_t n = kl_file_read_at(m->part.fd, magic, sizeof magic, 0);
 
     if (n < 0) {
-        return kl_file_failed(m->part);
+        return kl_file_failed(m->part.path);
     }
     if (n != 0 && (n < 8 || memcmp(magic, KL_ARCHIVE_MAGIC, 8) != 0)) { /* not secret */
         kl_client_explain(
             "%s exists and is not a partial backup; move it away or choose another file name",
-            m->part);
+            m->part.path);
         return KL_ALREADY_EXISTS;
     }
     return KL_OK;
 }
 
+/* Opens the file that name_part() has named, or its substitute. */
 static enum kl_status lock_part(struct making *m)
 {
-    for (unsigned i = 0; i < BEGINNINGS_MAX; i++) {
-        m->fd = open(m->part, O_RDWR | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600);
-        if (m->fd < 0) {
-            return kl_file_failed(m->part);
-        }
-        if (flock(m->fd, LOCK_EX | LOCK_NB) != 0) {
-            break;
-        }
-        if (is_ours(m)) {
-            return check_part(m);
-        }
-        (void)unlink(m->part);
-        (void)close(m->fd);
-        m->fd = -1;
+    struct kl_work_file part;
+
+    if (kl_work_file_open(m->part.path, KL_WORK_RESUME, &part)) {
+        m->part = part;
+        (void)snprintf(m->at, sizeof m->at, "%s.at", part.path);
+        return check_part(m);
     }
-    kl_client_explain("%s is being written by another backup", m->part);
+    if (errno != EWOULDBLOCK) {
+        return kl_file_failed(part.path);
+    }
+    kl_client_explain("%s is being written by another backup", part.path);
     return KL_ALREADY_EXISTS;
 }
 
-/* Follows symbolic links in the path, and places the two partial files next to the target. */
-static enum kl_status name_parts(struct making *m)
+/* Follows symbolic links in the path, and places the partial file next to the target. */
+static enum kl_status name_part(struct making *m)
 {
     const enum kl_link link = kl_link_follow(m->path, m->target);
-    size_t n;
 
     if (link != KL_LINK_OK) {
         kl_client_explain("%s: %s", m->target, kl_link_problem(link));
         return KL_IO;
     }
     m->path = m->target;
-    n = strlen(m->path) + sizeof ".part.at";
-    m->part = kl_malloc(n);
-    m->at = kl_malloc(n);
-    if (m->part == NULL || m->at == NULL) {
-        return KL_NO_MEMORY;
+    if (snprintf(m->part.path, PATH_MAX, "%s.part", m->path) >= PATH_MAX) {
+        errno = ENAMETOOLONG;
+        return kl_file_failed(m->path);
     }
-    (void)snprintf(m->part, n, "%s.part", m->path);
-    (void)snprintf(m->at, n, "%s.part.at", m->path);
     return KL_OK;
 }
 
@@ -500,7 +485,7 @@ static enum kl_status open_part(struct making *m)
         kl_client_explain("%s is not a regular file, so the backup cannot replace it", m->path);
         return KL_ALREADY_EXISTS;
     }
-    named = name_parts(m);
+    named = name_part(m);
     return named == KL_OK ? lock_part(m) : named;
 }
 
@@ -559,21 +544,19 @@ static enum kl_status make(struct making *m)
     if (m->saved == 0) { /* Without a checkpoint, a later call must start over. */
         release_unusable(m);
         (void)unlink(m->at);
-        (void)unlink(m->part);
+        (void)unlink(m->part.path);
     }
     return st;
 }
 
 static void making_done(struct making *m)
 {
-    if (m->fd >= 0) {
-        (void)close(m->fd);
+    if (m->part.fd >= 0) {
+        (void)close(m->part.fd);
     }
     kl_fork_block();
     EVP_MD_CTX_free(m->md);
     kl_fork_unblock();
-    kl_free(m->part);
-    kl_free(m->at);
     kl_buf_wipe(&m->cursor);
 }
 
@@ -584,7 +567,7 @@ static enum kl_status backup(struct kluis_client *client, const char *vault, con
                        .vault = vault,
                        .path = path,
                        .options = options,
-                       .fd = -1,
+                       .part.fd = -1,
                        .cursor = KL_BUF(CURSOR_MAX)};
     enum kl_status st = kl_object_require(client, vault, "");
 
@@ -618,18 +601,18 @@ enum kluis_status kluis_vault_backup(struct kluis_client *client, const char *va
 static enum kl_status cancel(struct making *m)
 {
     struct stat part;
-    enum kl_status st = name_parts(m);
+    enum kl_status st = name_part(m);
 
-    if (st != KL_OK || (lstat(m->part, &part) != 0 && errno == ENOENT)) {
+    if (st != KL_OK || (lstat(m->part.path, &part) != 0 && errno == ENOENT)) {
         return st;
     }
     st = lock_part(m);
-    if (st == KL_OK && kl_file_read_at(m->fd, m->head, sizeof m->head, 0) == sizeof m->head) {
+    if (st == KL_OK && kl_file_read_at(m->part.fd, m->head, sizeof m->head, 0) == sizeof m->head) {
         st = end(m, true);
     }
     if (st == KL_OK) {
         (void)unlink(m->at);
-        (void)unlink(m->part);
+        (void)unlink(m->part.path);
     }
     return st;
 }
@@ -639,7 +622,7 @@ enum kluis_status kluis_vault_backup_cancel(struct kluis_client *client, const c
 {
     KL_USE_CLIENT(client);
     struct making m = {
-        .client = client, .vault = vault, .path = path, .fd = -1, .cursor = KL_BUF(0)};
+        .client = client, .vault = vault, .path = path, .part.fd = -1, .cursor = KL_BUF(0)};
     enum kl_status st;
 
     kl_begin();
