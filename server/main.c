@@ -21,6 +21,7 @@
 #include "server/node/reload.h"
 #include "server/node/tasks/seal_manager.h"
 #include "server/recover/arguments.h"
+#include "server/recover/extract.h"
 #include "server/recover/recover.h"
 #include "server/recover/restore.h"
 #include "server/runtime/process.h"
@@ -66,6 +67,8 @@ static const char usage[] =
     "Rebuild a cluster from a cluster backup (kluisd restore --help):\n"
     "  kluisd restore --config FILE --from BACKUP\n"
     "  kluisd --make-cluster DIR --restore-from BACKUP --seal FILE [--temporary]\n"
+    "Bring back a purged vault (kluisd extract-vault --help):\n"
+    "  kluisd extract-vault --from ARCHIVE --seal FILE --name VAULT --file BACKUP --to TIME\n"
     "\n"
     "Create all files for a new cluster (kluisd --make-cluster --help):\n"
     "  kluisd --make-cluster DIR --domain DOMAIN --node NAME,REGION,HOST [--node ...]\n"
@@ -112,7 +115,7 @@ static const char signals_and_codes[] =
     "Exit codes: 0 success, 1 internal error, 2 invalid command line, 3 invalid configuration,\n"
     "4 unusable data directory, 5 corrupt store or log, 6 cannot listen on an address,\n"
     "7 disk or state machine failed, 8 another process or data directory has this node id, or\n"
-    "the node was removed, 9 recover or restore refused to run.\n";
+    "the node was removed, 9 recover, restore or extract-vault refused to run.\n";
 
 struct arguments {
     const char *config, *dir, *listen, *make_ca, *issue, *make_seal, *make_token, *operator_token,
@@ -797,6 +800,10 @@ static int run_command(int argc, char **argv)
     if (argc > 1 && strcmp(argv[1], "restore") == 0) {
         (void)kl_crypto_harden(); /* The restore command keeps the seal key in memory. */
         return kl_restore_main(argc - 1, argv + 1);
+    }
+    if (argc > 1 && strcmp(argv[1], "extract-vault") == 0) {
+        (void)kl_crypto_harden();
+        return kl_extract_main(argc - 1, argv + 1);
     }
     if (kl_make_cluster_wanted(argc, argv)) {
         (void)kl_crypto_harden();

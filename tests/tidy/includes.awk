@@ -49,6 +49,7 @@ BEGIN {
         "server/hsm/hsm.h server/hsm/keys.h server/http/* server/metrics/* server/rpc/* " \
         "server/runtime/* *.pb-c.h", "-^uv\\.h$|^leveldb/")
     row("server/recover", "common/* server/topology/* common/os/* server/audit/audit.h server/config/* server/core/* server/crypto/* server/node/* " \
+        "common/fs/* server/auth/roles.h server/identity/metadata.h server/handlers/backup/origin.h server/handlers/backup/vault_writer.h " \
         "server/recover/withdrawals/withdrawals.h common/archive/* server/moves/copies.h server/raft/group/request_ids.h server/raft/log/offline.h server/store/kv.h *.pb-c.h", no_net)
     row("server/recover/withdrawals", "common/* common/os/* server/recover/* server/auth/* server/core/* server/crypto/* server/identity/* " \
         "server/handlers/backup/original.h server/handlers/backup/revocations.h server/handlers/certificates/crl_item.h " \
