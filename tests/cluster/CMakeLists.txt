@@ -110,6 +110,7 @@ foreach(script
     backup/archive backup/archive_moves backup/later_recovery
     backup/backup_status backup/last_copy backup/lost_reseal backup/names backup/rebuild backup/restores
     backup/rollback backup/rollback_model backup/withdrawals
+    backup/extract_vault
     certificates/ca_change certificates/certificate_chains certificates/revocation certificates/revocation_model
     client/agent client/forwarding client/libcurl client/routing
     events/webhooks
@@ -173,6 +174,13 @@ else()
   kluis_cluster_script(monitoring/check $<TARGET_FILE:shifted_clock>)
   kluis_cluster_script(clocks/holds $<TARGET_FILE:shifted_clock>)
   kluis_cluster_script(clocks/paused_expiry $<TARGET_FILE:shifted_clock>)
+endif()
+
+# Backups on storage that lacks features, or that lets a file be written only once.
+add_library(limited_share MODULE backup/limited_share.c)
+kluis_flags(limited_share)
+if(NOT KLUIS_SANITIZE)
+  kluis_cluster_script(backup/shares $<TARGET_FILE:limited_share>)
 endif()
 
 # A service, an agent and an HTTPS client keep running through the maintenance procedures.
