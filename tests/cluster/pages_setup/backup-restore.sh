@@ -17,11 +17,12 @@ make_backups() {
 }
 
 # The rest of the page uses the restored cluster, as its Owner.
+# shellcheck disable=SC2154 # the page sets it
 log_in_again() {
     local host
     for host in backup app; do scp ~/prod/ca/ca.crt root@$host:/etc/kluis; done
     cp ~/safe/admin.login ~/prod
-    rm -r ~/archive ~/prod/n1/backup.cluster ~/prod.lost
+    rm -r "$fetched" ~/prod/n1/backup.cluster ~/prod.lost
     ready_for_disaster
 }
 
@@ -35,13 +36,20 @@ check_restored_cluster() {
     [ "$(kluis secret show --vault-name team --name db --query value)" = s3cret ]
 }
 
+# The copy of the archive keeps only the cluster that runs now.
 lose_vault() {
+    local since id
+    since=$(date -u +%FT%T.%3NZ)
+    kluis secret set --vault-name team --name marker --value "$since"
+    eventually archive_reaches "$since" 2>/dev/null
+    before_purge=$(date -u +%FT%T.%3NZ)
     kluis vault delete --name billing
     kluis vault purge --name billing
+    eventually archive_reaches "$before_purge" 2>/dev/null
+    scp -rp root@backup.example.net:/var/lib/private/kluis-archive ~/archive
+    id=$(kluis archive list --from ~/archive | awk -v t="$before_purge" '$1 == "restorable" && $3 >= t { id = $NF } END { print id }')
+    find ~/archive -maxdepth 1 -name 'cluster-*' ! -name "cluster-$id" -exec rm -r {} +
 }
-
-# shellcheck disable=SC1090 # --make-cluster wrote it
-temporary_node_serves() { (. ~/past/env && eventually kluis health); }
 
 lose_object() {
     kluis secret delete --vault-name billing --name db
