@@ -134,10 +134,15 @@ def mistakes_change_nothing(c, start):
 def vault_returns_after_a_reseal(c):
     """The key of the cluster backup is retired, so the file needs one of its own."""
     shutil.copy("seal", "old-seal")
+    before = c.moment()
+    c.flush()
     c.kluisd("--make-shares", "shares", "--shares", "2", "--threshold", "2")
     c.prove()
     c.kluis("operator reseal --provider shares --directory shares --proof-file proof")
     shares = "".join(path.read_text() for path in sorted(Path("shares").glob("share-*")))
+    until("a chain under the new seal", lambda: len({row["seal"] for row in c.periods()}) == 2)
+    done = c.extract("--name", "other", "--to", before, "--withdrawals", "undo", seal=("--seal", "old-seal"), file="o")
+    assert "a replaced seal opens" in done.stdout and c.succeeds("backup verify o"), done
     options = {"source": "early.cluster", "seal": ("--seal", "old-seal")}
     assert "--new-backup-key" in c.extract("--name", "billing", **options).stdout
     assert not c.succeeds("backup verify out.vault")
