@@ -95,6 +95,7 @@ def vault_returns_with_its_assignments(c):
     c.kluis("vault delete --name billing")
     deleted = c.moment()
     c.kluis("vault purge --name billing")
+    c.flush()
     key = c.kluis("operator key-status")["backupKey"]
     c.kluis("operator rotate --backup-key")
     c.prove()
