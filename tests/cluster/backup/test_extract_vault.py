@@ -83,13 +83,17 @@ def fill(c):
     c.kluis(f"role assignment create --assignee {app} --scope {scope}/secrets/db --role", role["name"])
     c.kluis(f"role assignment create --assignee {app} --scope {scope} --role Reader")
     c.kluis(f"role assignment create --assignee {app} --role Reader --scope", c.kluis("vault show --name other")["id"])
+    leaver = c.kluis("principal create --name leaver")["appId"]
+    c.kluis(f"role assignment create --assignee {leaver} --scope {scope} --role Reader")
+    return leaver
 
 
-def vault_returns_with_its_assignments(c):
-    """The cluster has meanwhile revoked one secret, and retired the backup key of that time."""
+def vault_returns_with_its_assignments(c, leaver):
+    """The cluster has meanwhile revoked a secret, deleted a principal, and retired the backup key of that time."""
     before = c.moment()
     c.kluis("secret delete --vault-name billing --name leaked")
     c.kluis("secret purge --vault-name billing --name leaked --with-backups")
+    c.kluis(f"principal delete --id {leaver}")
     state, assignments = c.state(), c.assignments()
     c.kluis("cluster backup --file early.cluster")
     c.kluis("vault delete --name billing")
@@ -105,6 +109,9 @@ def vault_returns_with_its_assignments(c):
     advice = c.refuses(REFUSED, "no vault billing", "--name", "billing")
     search = advice[advice.index("audit search"):advice.index(" shows")]
     until("the purge in the audit log", lambda: "VaultPurge" in c.attempt(search).stdout)
+    c.refuses(REFUSED, "--withdrawals keep", "--name", "billing", "--to", before)
+    undone = c.extract("--name", "billing", "--to", before, "--withdrawals", "undo")
+    assert undone.stdout.count("\nkluis role assignment create") == 3, undone
     for moment in before, deleted:
         done = c.extract("--name", "BILLING", "--to", moment, "--withdrawals", "keep", "--force", file=ODD_FILE)
         assert ("will be live" in done.stdout) == (moment == deleted), done
@@ -164,8 +171,7 @@ with Extracting(*sys.argv[1:]) as cluster:
     until("a restorable chain", cluster.periods)
     started = cluster.moment()
     cluster.kluis("vault create --name other")
-    fill(cluster)
-    vault_returns_with_its_assignments(cluster)
+    vault_returns_with_its_assignments(cluster, fill(cluster))
     mistakes_change_nothing(cluster, started)
     assert cluster.extract("--name", "other", seal=("--config", "n1.conf"), file="other.vault").returncode == 0
     vault_returns_after_a_reseal(cluster)
