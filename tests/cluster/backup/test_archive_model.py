@@ -34,12 +34,12 @@ class History:
 
     def __init__(self, c, name, seed, options=""):
         self.c, self.name, self.random = c, name, random.Random(seed)
-        self.steps = [(0, 0, None)]
+        self.steps, self.lock = [(0, 0, None)], threading.Lock()
         self.change(f"vault create --name {name} {options}", {})
 
     def change(self, command, state):
         began = time.time()
-        self.c.kluis(command + " --timeout 110")
+        self.c.kluis(command + " --timeout 60")
         self.steps.append((began, time.time(), state))
 
     def write(self):
@@ -104,7 +104,8 @@ class Model:
 
     @contextlib.contextmanager
     def lost_region(self):
-        with self.period("east"):
+        """The two vaults that can be in the east are not written, so that the outcome of each write is known."""
+        with self.histories[1].lock, self.histories[2].lock, self.period("east"):
             self.c.kill(3)
             yield
             self.c.start(3)
@@ -226,7 +227,8 @@ class Model:
 
     def keep_writing(self, history):
         while not self.stop.wait(0.3):
-            history.write()
+            with history.lock:
+                history.write()
 
     def keep_archiving(self):
         while not self.stop.wait(0.5):

@@ -27,8 +27,8 @@ class Site(TwoRegions):
         assert self.kluis("secret show --vault-name team --name db")["value"] == value
         assert [(vault["name"], vault["location"]) for vault in self.kluis("vault list")] == [("team", location)]
         assert not self.kluis("vault list-copies")
-        assert all(move["state"] in ("done", "cancelled") for move in self.kluis("vault list-moves"))
-        until("the end of a rotation", lambda: "older" not in self.problem("rotation"))
+        assert all(move["phase"] in ("done", "cancelled") for move in self.kluis("vault list-moves"))
+        until("the end of a rotation", lambda: not self.kluis("operator key-status")["olderRootKeys"])
         until("a move", lambda: self.succeeds("vault move --name team --group 17"))
         self.kluis("secret set --vault-name team --name db --value again")
 
@@ -86,7 +86,7 @@ def main():
         c.check("after-move", "east")
         assert f"group {NEW} is not in the archive" in restore_without(c, NEW, 0, *to_late)
         c.check("late", "east")
-        until("a new shard", lambda: len(c.kluis("region show --name west")["groups"]) == 3)
+        until("a new shard", lambda: len(c.kluis("region list")[0]["groups"]) == 3)
 
 
 if __name__ == "__main__":
