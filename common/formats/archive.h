@@ -37,7 +37,7 @@
  *                 topology, a packed kluis.archive.ClusterHead
  *     16+n        head and parts of each group; all heads have one id
  *
- * The base of a continuous archive is a cluster backup with every record. Its heads have the magic
+ * The bases of a continuous archive are such groups with every record. Their heads have the magic
  * "KLUISBAS", and the id of an archive root in the first four bytes of the fingerprint. A cluster
  * backup has that form too while a replaced seal knows the backup key.
  *

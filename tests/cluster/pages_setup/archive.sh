@@ -7,7 +7,7 @@ archive_and_fetch() {
     mkdir ~/archive
     kluis archive run --to ~/archive --keep 30d &
     archiver=$!
-    eventually kluis archive list --from ~/archive 2>/dev/null
+    eventually kluis archive verify --from ~/archive 2>/dev/null
     kill $archiver
     wait $archiver
 }
