@@ -434,6 +434,10 @@
 #define KL_ARCHIVE_PART_FULL (96u << 10)
 /* Maximum bytes of backup parts in one reply, not counting the reply's last part. */
 #define KL_ARCHIVE_PAGE_BYTES (96u << 10)
+/* Maximum number of archivers that a cluster monitors. */
+#define KL_ARCHIVERS_MAX 8
+/* Maximum bytes of the destination and of the problem that an archiver reports. */
+#define KL_ARCHIVER_TEXT_MAX 255
 /* Maximum bytes of audit lines that a worker buffers. */
 #define KL_AUDIT_BATCH_MAX 16384
 /* How long a thread waits for another thread's audit write before treating it as hung. */

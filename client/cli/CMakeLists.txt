@@ -23,7 +23,7 @@ kluis_library(kl_cli
   access/report.c access/role.c access/trust.c
   agent/agent.c agent/config.c agent/content.c agent/install.c agent/process.c agent/supervise.c agent/watch.c
   archive/archiver.c archive/chain.c archive/chain_reader.c archive/chain_writer.c archive/inspect.c archive/list.c
-  archive/run.c archive/spool.c archive/verify.c archive/watch.c
+  archive/retire.c archive/run.c archive/spool.c archive/verify.c archive/watch.c
   backup/backup.c backup/cluster_backup.c backup/job.c backup/recovery.c backup/rehearse.c
   backup/object_backup.c backup/origin.c backup/prune.c backup/restore_objects.c backup/run.c
   agent/certificate.c agent/exec.c agent/family.c agent/pid_file.c agent/template.c bulk/member.c bulk/spellings.c

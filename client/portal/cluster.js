@@ -8,7 +8,30 @@ const ARCHIVE_AGE_MAX_MS = 60_000; // The limit of the check "archive".
 
 const groupName = ({ id, home }) => (id === 0 ? 'Cluster metadata' : `Vaults of ${home} (group ${id})`);
 const endsSoon = (when) => when && Date.parse(when) < Date.now() + CERTIFICATE_DAYS * 86_400_000;
-const archiveIsLate = ({ archive }) => archive && Math.max(archive.lagMs, archive.silentMs) > ARCHIVE_AGE_MAX_MS;
+const seconds = (ms) => `${Math.floor(ms / 1000).toLocaleString('en')} s`;
+
+// A leader of an older release reports only the ages of all archivers together.
+const archiversOf = ({ archive }) => (archive?.archivers.length === 0 ? [archive] : archive?.archivers ?? []);
+const archiverName = ({ principal, destination }) => principal && `${principal} to ${destination ?? 'an unnamed destination'}`;
+const isCurrent = ({ empty, lagMs, silentMs }) => !empty && Math.max(lagMs, silentMs) <= ARCHIVE_AGE_MAX_MS;
+
+// Returns one text for each archiver that is not current in some group.
+function archiveProblems(groups) {
+  const texts = new Map();
+  for (const group of groups) {
+    for (const archiver of archiversOf(group).filter((each) => each.problem || !isCurrent(each))) {
+      const archive = archiver.id ? `The archive by ${archiverName(archiver)}` : 'The archive';
+      const retire = archiver.id ? ` If you no longer use it, run kluis archive retire --id ${archiver.id}.` : '';
+      if (group.id === 0 && archiver.problem) {
+        texts.set(archiver.id ?? '', `${archive} cannot be restored: ${archiver.problem}.`);
+      } else if (!texts.has(archiver.id ?? '')) {
+        texts.set(archiver.id ?? '', `${archive} is not current. Check that kluis archive run is running, and read its log.${retire}`);
+      }
+    }
+  }
+  const heldUp = groups.some((group) => group.id === 0 && !group.leader) && groups.some((group) => group.archive);
+  return [...texts.values(), heldUp && 'No write is archived while the cluster metadata has no leader.'];
+}
 
 // Nodes of older releases report no problems, only the reason of their health check.
 function problemsOf({ problems, trouble, certificateExpires }) {
@@ -33,8 +56,7 @@ function problems({ nodes, groups, regions }) {
     ...nodes.map(({ name, region, answers, connectedToAny }) => !answers
       && `${name} in ${region} does not answer${connectedToAny ? ' here, but another node is connected to it' : ''}.`),
     ...[...reporters].map(([text, names]) => `${names.join(', ')}: ${text}`),
-    groups.some((group) => !inactive.includes(group.id) && archiveIsLate(group))
-      && 'The archive is not current. Check that kluis archive run is running, and read its log.',
+    ...archiveProblems(groups.filter((group) => !inactive.includes(group.id))),
   ].filter(Boolean);
 }
 
@@ -57,14 +79,17 @@ function lag({ members }) {
   return behind.map((member) => h('div', {}, `${member.node}: ${memberLag(member)}`));
 }
 
-const seconds = (ms) => `${Math.floor(ms / 1000).toLocaleString('en')} s`;
+function archiverLag({ empty, lagMs }) {
+  if (empty) return 'Cannot be restored';
+  return lagMs === 0 ? 'Has every write' : `${seconds(lagMs)} behind`;
+}
 
-function archiveState({ archive, leader }) {
-  if (!archive) return leader ? 'Not archived' : 'Not known';
-  return [
-    h('div', {}, archive.lagMs === 0 ? 'Has every write' : `${seconds(archive.lagMs)} behind`),
-    h('div', {}, quiet(`Archiver called ${seconds(archive.silentMs)} ago`)),
-  ];
+function archiveState(group) {
+  if (!group.archive) return group.leader ? 'Not archived' : 'Not known';
+  return archiversOf(group).flatMap((archiver) => [
+    h('div', {}, archiver.id ? `${archiverName(archiver)}: ` : '', archiverLag(archiver)),
+    h('div', {}, quiet(`Archiver called ${seconds(archiver.silentMs)} ago`)),
+  ]);
 }
 
 const ACTIONS = { add: 'Adding', update: 'Updating', remove: 'Removing', evacuate: 'Evacuating' };

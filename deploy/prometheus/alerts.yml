@@ -325,21 +325,36 @@ groups:
           runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisbackupmissed
 
       # Every replica that hears its leader reports the archive, so a failover does not restart these alerts.
+      - alert: KluisArchiveBroken
+        expr: min by (job, archiver, principal, destination) (kluis_archive_destination_broken{group="0"}) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The archive of {{ $labels.job }} cannot be restored{{ with $labels.archiver }} (archiver {{ . }}, principal {{ $labels.principal }}, destination {{ $labels.destination }}){{ end }}"
+          description: The destination is empty, replaced, not mounted or damaged. kluis cluster check gives the reason.
+          runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisarchivebroken
+
+      # The part after "or" is for nodes of release 0.19, which report only the best archiver.
       - alert: KluisArchiveBehind
-        expr: max by (job) (min by (job, group) (kluis_archive_lag_seconds)) > 60
+        expr: >-
+          max by (job, archiver, principal, destination)
+          (min by (job, group, archiver, principal, destination) (kluis_archive_destination_lag_seconds)) > 60
+          or (max by (job) (min by (job, group) (kluis_archive_lag_seconds)) > 60 unless on (job) kluis_archive_destination_lag_seconds)
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The archive of {{ $labels.job }} is {{ $value | humanizeDuration }} behind"
+          summary: "The archive of {{ $labels.job }} is {{ $value | humanizeDuration }} behind{{ with $labels.archiver }} (archiver {{ . }}, principal {{ $labels.principal }}, destination {{ $labels.destination }}){{ end }}"
           description: Newer writes would be lost with the cluster. Read the log of kluis archive run, and check its destination.
           runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisarchivebehind
 
       - alert: KluisArchiverSilent
-        expr: max by (job) (min by (job, group) (kluis_archiver_silent_seconds)) > 60
+        expr: >-
+          max by (job, archiver, principal, destination)
+          (min by (job, group, archiver, principal, destination) (kluis_archive_destination_silent_seconds)) > 60
+          or (max by (job) (min by (job, group) (kluis_archiver_silent_seconds)) > 60 unless on (job) kluis_archive_destination_silent_seconds)
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The archiver of {{ $labels.job }} has not called for {{ $value | humanizeDuration }}"
+          summary: "The archiver of {{ $labels.job }} has not called for {{ $value | humanizeDuration }}{{ with $labels.archiver }} (archiver {{ . }}, principal {{ $labels.principal }}, destination {{ $labels.destination }}){{ end }}"
           description: Check that kluis archive run is running, and read its log. It must reach every region and its destination.
           runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisarchiversilent
 

@@ -681,6 +681,51 @@ tests:
               runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisarchiversilent
       - {alertname: KluisArchiverSilent, eval_time: 70m, exp_alerts: []}
 
+  # A second archiver hides no other, and a broken destination is reported at once.
+  - interval: 1m
+    input_series:
+      - series: kluis_archive_destination_lag_seconds{job="kluis", instance="n1", group="0", archiver="a1", principal="archiver", destination="/srv/archive"}
+        values: 300x20
+      - series: kluis_archive_destination_lag_seconds{job="kluis", instance="n1", group="0", archiver="b2", principal="trial", destination="/tmp/scratch"}
+        values: 0+0x20
+      - series: kluis_archive_destination_silent_seconds{job="kluis", instance="n1", group="0", archiver="a1", principal="archiver", destination="/srv/archive"}
+        values: 300x20
+      - series: kluis_archive_destination_silent_seconds{job="kluis", instance="n1", group="0", archiver="b2", principal="trial", destination="/tmp/scratch"}
+        values: 1x20
+      - series: kluis_archive_destination_broken{job="kluis", instance="n1", group="0", archiver="a1", principal="archiver", destination="/srv/archive"}
+        values: 0+0x4 1x9 0+0x5
+      - series: kluis_archive_destination_broken{job="kluis", instance="n1", group="0", archiver="b2", principal="trial", destination="/tmp/scratch"}
+        values: 0+0x20
+      - series: kluis_archive_lag_seconds{job="kluis", instance="n2", group="1"}
+        values: 300x20
+    alert_rule_test:
+      - alertname: KluisArchiveBehind
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kluis, archiver: a1, principal: archiver, destination: /srv/archive}
+            exp_annotations:
+              summary: The archive of kluis is 5m 0s behind (archiver a1, principal archiver, destination /srv/archive)
+              description: Newer writes would be lost with the cluster. Read the log of kluis archive run, and check its destination.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisarchivebehind
+      - alertname: KluisArchiverSilent
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kluis, archiver: a1, principal: archiver, destination: /srv/archive}
+            exp_annotations:
+              summary: The archiver of kluis has not called for 5m 0s (archiver a1, principal archiver, destination /srv/archive)
+              description: Check that kluis archive run is running, and read its log. It must reach every region and its destination.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisarchiversilent
+      - {alertname: KluisArchiveBroken, eval_time: 4m, exp_alerts: []}
+      - alertname: KluisArchiveBroken
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kluis, archiver: a1, principal: archiver, destination: /srv/archive}
+            exp_annotations:
+              summary: The archive of kluis cannot be restored (archiver a1, principal archiver, destination /srv/archive)
+              description: The destination is empty, replaced, not mounted or damaged. kluis cluster check gives the reason.
+              runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisarchivebroken
+      - {alertname: KluisArchiveBroken, eval_time: 16m, exp_alerts: []}
+
   # An archive replaces the cluster backup, but not while it is behind, is abandoned or lacks a group.
   - interval: 1m
     input_series:

@@ -6,7 +6,7 @@ kluis_library(kl_handlers
   access/login.c access/orphans.c access/principal_credentials.c access/principals.c
   access/role_assignments.c access/role_definitions.c access/signing_keys.c access/sso.c
   access/subscriptions.c access/trust.c
-  backup/archive.c backup/archive_report.c backup/item_secret.c backup/origin.c
+  backup/archive.c backup/archive_report.c backup/archivers.c backup/item_secret.c backup/origin.c
   backup/check.c backup/cluster_backup.c backup/fence.c backup/prune.c backup/read.c backup/recovery.c backup/restore.c
   backup/original.c backup/restore_settings.c backup/vault_writer.c
   backup/restore_object.c backup/revocations.c backup/settings.c

@@ -393,8 +393,8 @@ static enum kl_status group_start(struct kl_host_uv *h)
         .last_chunk_us = h->options.last_chunk_us,
         .tick_ms = KL_RAFT_TICK_MS,
         .probe_disk = kl_log_probe_disk,
-        .archived = kl_archive_progress_load(h->dir),
-        .save_archived = kl_archive_progress_save,
+        .archived = kl_archived_load(h->dir),
+        .save_archived = kl_archived_save,
     };
     enum kl_status st;
 

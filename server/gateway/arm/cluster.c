@@ -242,10 +242,24 @@ static json_t *lag_json(const Kluis__V1__GroupStatus *g, const Kluis__V1__GroupS
 
 static json_t *archive_json(const Kluis__V1__GroupStatus *g)
 {
-    return g == NULL || g->archive == NULL
-               ? json_null()
-               : json_pack("{s:I, s:I}", "lagMs", (json_int_t)g->archive->lag_ms, "silentMs",
-                           (json_int_t)g->archive->silent_ms);
+    json_t *archivers;
+
+    if (g == NULL || g->archive == NULL) {
+        return json_null();
+    }
+    archivers = json_array();
+    for (size_t i = 0; i < g->archive->n_archivers; i++) {
+        const Kluis__V1__ArchiverStatus *a = g->archive->archivers[i];
+
+        (void)json_array_append_new(
+            archivers,
+            json_pack("{s:s?, s:s?, s:s?, s:I, s:I, s:b, s:s?}", "id", or_null(a->id), "principal",
+                      or_null(a->principal), "destination", or_null(a->destination), "lagMs",
+                      (json_int_t)a->lag_ms, "silentMs", (json_int_t)a->silent_ms, "empty",
+                      a->empty, "problem", or_null(a->problem)));
+    }
+    return json_pack("{s:I, s:I, s:o}", "lagMs", (json_int_t)g->archive->lag_ms, "silentMs",
+                     (json_int_t)g->archive->silent_ms, "archivers", archivers);
 }
 
 static json_t *group_json(const struct kl_node_view *node, const struct scan *s, uint16_t group)

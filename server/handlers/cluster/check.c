@@ -149,9 +149,9 @@ static void note_missing_groups(struct check *c, const struct kl_node_layout *la
     }
 }
 
-static void check_backups(struct check *c, const struct kl_node_layout *layout)
+static void check_backups(struct check *c, const struct kl_node_view *node)
 {
-    const enum kl_archive_verdict archive = kl_archive_status_judge(layout, c->groups, &c->list);
+    const enum kl_archive_verdict archive = kl_archive_status_judge(node, c->groups, &c->list);
 
     if (archive == KL_ARCHIVE_CURRENT) {
         kl_findings_note(&c->list, KL_CHECK_CLUSTER_BACKUP, "passed",
@@ -205,7 +205,7 @@ static enum kl_status answered(struct kl_call *call, enum kl_status status, stru
         merge_answer(c, i);
     }
     note_missing_groups(c, kl_node_layout(call->node));
-    check_backups(c, kl_node_layout(call->node));
+    check_backups(c, call->node);
     check_machines(c);
     respond(c, check_voters(c, call->node), r);
     return kl_answer_ok(call, plan);

@@ -183,6 +183,8 @@ enum kl_status kl_plan_cluster_check_node(struct kl_call *call, struct kl_plan *
     const struct kl_node_layout *layout = kl_node_layout(node);
     Kluis__V1__ClusterCheckNodeResponse *r = kl_response(call);
     struct kl_node_findings f = {.list = {.arena = call->arena}};
+    struct kl_archivers archivers;
+    const bool has_archivers = kl_archivers_of_node(node, &archivers) == KL_OK;
 
     if (r == NULL || node->examine == NULL || call->time_ms == 0) {
         return r == NULL ? KL_NO_MEMORY : KL_UNAVAILABLE;
@@ -192,11 +194,11 @@ enum kl_status kl_plan_cluster_check_node(struct kl_call *call, struct kl_plan *
     for (size_t i = 0; r->groups != NULL && r->archives != NULL && i < layout->groups_n; i++) {
         struct kl_group *group = node->group(node->ctx, layout->groups[i]);
 
-        if (group != NULL && kl_group_leader(group) == node->node_id &&
+        if (has_archivers && group != NULL && kl_group_leader(group) == node->node_id &&
             check_group(call, group, &f.list) == KL_OK) {
             r->groups[r->n_groups++] = layout->groups[i];
             f.leads[layout->groups[i]] = true;
-            r->archives[r->n_archives] = kl_archive_status_message(call->arena, group);
+            r->archives[r->n_archives] = kl_archive_status_message(call->arena, &archivers, group);
             r->n_archives += r->archives[r->n_archives] != NULL;
         }
     }

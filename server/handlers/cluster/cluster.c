@@ -159,8 +159,9 @@ static uint32_t level_of(struct kl_group *group)
     return level;
 }
 
+/* `archivers` is NULL if they could not be read. */
 static void add_group(struct kl_call *call, struct kl_group *group,
-                      Kluis__V1__ClusterStatusResponse *r)
+                      const struct kl_archivers *archivers, Kluis__V1__ClusterStatusResponse *r)
 {
     const struct kl_placement place = call->node->placement(call->node->ctx, kl_group_id(group));
     Kluis__V1__GroupStatus *g = r->groups[r->n_groups++];
@@ -188,8 +189,8 @@ static void add_group(struct kl_call *call, struct kl_group *group,
     g->home = kl_arena_text(call->arena, place.home);
     g->mirror = kl_arena_text(call->arena, place.mirror);
     g->last_failover = from.failover.term == 0 ? NULL : failover_message(call, &from.failover);
-    if (from.leader_id == call->node->node_id) {
-        g->archive = kl_archive_status_message(call->arena, group);
+    if (from.leader_id == call->node->node_id && archivers != NULL) {
+        g->archive = kl_archive_status_message(call->arena, archivers, group);
     }
     if (call->node->largest_vault != NULL) {
         char name[KL_VAULT_NAME_MAX + 1];
@@ -203,13 +204,15 @@ static void add_group(struct kl_call *call, struct kl_group *group,
 static void add_groups(struct kl_call *call, Kluis__V1__ClusterStatusResponse *r)
 {
     const struct kl_node_layout *layout = kl_node_layout(call->node);
+    struct kl_archivers archivers;
+    const bool has_archivers = kl_archivers_of_node(call->node, &archivers) == KL_OK;
 
     r->groups = kl_arena_messages(call->arena, &kluis__v1__group_status__descriptor, layout->all_n);
     for (size_t i = 0; r->groups != NULL && i < layout->all_n; i++) {
         struct kl_group *group = call->node->group(call->node->ctx, layout->all[i]);
 
         if (group != NULL) {
-            add_group(call, group, r);
+            add_group(call, group, has_archivers ? &archivers : NULL, r);
         }
     }
 }

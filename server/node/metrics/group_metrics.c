@@ -3,6 +3,7 @@
 #include "server/node/metrics/monitor.h"
 
 #include "common/alloc.h"
+#include "server/handlers/cluster/archive_status.h"
 #include "server/node/node_parts.h"
 
 #include <stddef.h>
@@ -17,8 +18,8 @@ struct replica {
     struct kl_group_findings found;
     struct kl_verified verified;
     struct kl_action_failures failures;
-    struct kl_archive_status archive;
-    uint64_t leads, queued, compared_ms, tables_ms;
+    const Kluis__V1__GroupArchive *archive; /* NULL if the replica reports nothing about it. */
+    uint64_t leads, queued, compared_ms, tables_ms, archive_lag_ms, archiver_silent_ms;
 };
 
 /* Selects the replicas that report a metric: all, those that have been scanned, scanned ones
@@ -82,16 +83,16 @@ static const struct metric {
      "Longest time since the last backup, among vaults with a backup schedule."},
     {"kluis_backup_unscheduled_age_seconds", VAULTS, MS(found.unscheduled_age_ms),
      "Longest time since the last backup, among vaults without a backup schedule."},
-    {"kluis_archive_lag_seconds", ARCHIVED, MS(archive.lag_ms),
+    {"kluis_archive_lag_seconds", ARCHIVED, MS(archive_lag_ms),
      "Age of the oldest write that is not archived; 0 if there is none."},
-    {"kluis_archiver_silent_seconds", ARCHIVED, MS(archive.silent_ms),
+    {"kluis_archiver_silent_seconds", ARCHIVED, MS(archiver_silent_ms),
      "Time since an archiver last called."},
 };
 
 static bool reports(const struct replica *r, enum scope scope)
 {
     if (scope == ARCHIVED) {
-        return r->archive.known;
+        return r->archive != NULL;
     }
     return scope == ALL || (r->found.known && (scope == SCANNED || r->status.id != 0));
 }
@@ -185,6 +186,57 @@ static void expose_differing(struct kl_exposition *e, const struct kl_node *node
     }
 }
 
+static double destination_lag(const Kluis__V1__ArchiverStatus *a)
+{
+    return (double)a->lag_ms / 1e3;
+}
+
+static double destination_silence(const Kluis__V1__ArchiverStatus *a)
+{
+    return (double)a->silent_ms / 1e3;
+}
+
+static double destination_is_empty(const Kluis__V1__ArchiverStatus *a)
+{
+    return a->empty;
+}
+
+static double destination_is_broken(const Kluis__V1__ArchiverStatus *a)
+{
+    return a->problem[0] != '\0';
+}
+
+static const struct archiver_metric {
+    const char *name;
+    double (*value)(const Kluis__V1__ArchiverStatus *a);
+    const char *help;
+} archiver_metrics[] = {
+    {"kluis_archive_destination_lag_seconds", destination_lag,
+     "Age of the oldest write that this archiver has not stored; 0 if there is none."},
+    {"kluis_archive_destination_silent_seconds", destination_silence,
+     "Time since this archiver last called."},
+    {"kluis_archive_destination_empty", destination_is_empty,
+     "1 when the group cannot be restored from this archiver's destination."},
+    {"kluis_archive_destination_broken", destination_is_broken,
+     "1 when this archiver reports that its destination is lost or damaged."},
+};
+
+static void expose_archivers(struct kl_exposition *e, const struct archiver_metric *f,
+                             const struct replica *replicas, size_t n)
+{
+    kl_expose_family(e, f->name, f->help);
+    for (const struct replica *r = replicas; r < replicas + n; r++) {
+        for (size_t i = 0; r->archive != NULL && i < r->archive->n_archivers; i++) {
+            const Kluis__V1__ArchiverStatus *a = r->archive->archivers[i];
+
+            kl_expose_sample(e,
+                             KL_LABELS("group", r->label, "archiver", a->id, "principal",
+                                       a->principal, "destination", a->destination),
+                             f->value(a));
+        }
+    }
+}
+
 static uint64_t ms_since(uint64_t at_us)
 {
     return (kl_real_clock.mono_us(kl_real_clock.ctx) - at_us) / 1000;
@@ -200,6 +252,25 @@ static bool follows_archive(const struct kl_node_layout *layout, struct kl_group
         }
     }
     return false;
+}
+
+static void copy_archives(struct kl_node *node, const struct kl_node_layout *layout,
+                          struct kl_arena *arena, struct replica *replicas, size_t n)
+{
+    struct kl_archivers archivers;
+
+    if (kl_archivers_of_node(&node->view, &archivers) != KL_OK) {
+        return;
+    }
+    for (struct replica *r = replicas; r < replicas + n; r++) {
+        if (follows_archive(layout, r->group)) {
+            r->archive = kl_archive_status_message(arena, &archivers, r->group);
+        }
+        if (r->archive != NULL) {
+            r->archive_lag_ms = r->archive->lag_ms;
+            r->archiver_silent_ms = r->archive->silent_ms;
+        }
+    }
 }
 
 static size_t copy_replicas(struct kl_node *node, const struct kl_node_layout *layout,
@@ -224,9 +295,6 @@ static size_t copy_replicas(struct kl_node *node, const struct kl_node_layout *l
             kl_verifier_findings(node->verifier, id, &r->verified);
             r->compared_ms = ms_since(r->verified.compared_us);
             r->tables_ms = ms_since(r->verified.tables_us);
-            if (follows_archive(layout, r->group)) {
-                r->archive = kl_group_archive_status(r->group);
-            }
         }
     }
     return n;
@@ -238,6 +306,7 @@ void kl_expose_groups(struct kl_exposition *e, struct kl_node *node,
     const struct kl_node_revision *revision = atomic_load(&node->revision);
     const struct kl_node_layout *layout = &revision->layout;
     struct replica *replicas = kl_calloc(layout->all_n, sizeof *replicas);
+    struct kl_arena arena;
     size_t n;
 
     if (replicas == NULL) {
@@ -245,10 +314,15 @@ void kl_expose_groups(struct kl_exposition *e, struct kl_node *node,
         return;
     }
     n = copy_replicas(node, layout, found, replicas);
+    kl_arena_init(&arena);
+    copy_archives(node, layout, &arena, replicas, n);
     expose_leaders(e, node, layout);
     expose_differing(e, node, replicas, n);
     for (size_t i = 0; i < sizeof metrics / sizeof metrics[0]; i++) {
         expose_metric(e, &metrics[i], replicas, n);
+    }
+    for (size_t i = 0; i < sizeof archiver_metrics / sizeof archiver_metrics[0]; i++) {
+        expose_archivers(e, &archiver_metrics[i], replicas, n);
     }
     kl_expose_family(
         e, "kluis_raft_lag_entries",
@@ -265,5 +339,6 @@ void kl_expose_groups(struct kl_exposition *e, struct kl_node *node,
         kl_expose_histogram(e, KL_LABELS("group", replicas[i].label),
                             kl_group_commits(replicas[i].group));
     }
+    kl_arena_done(&arena);
     kl_free(replicas);
 }

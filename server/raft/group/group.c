@@ -220,7 +220,7 @@ static void transmit(void *ctx, const struct raft_message *m)
     case RAFT_APPEND_ENTRIES:
         extra.sent_us = kl_group_now_us(g);
         extra.everywhere = kl_group_everywhere(g);
-        extra.archive = g->archive.progress;
+        kl_group_archive_send(g, m->server_id, &extra);
         extra.applied = kl_group_applied(g);
         kl_group_fresh_send(g, m->server_id, extra.sent_us, &extra);
         transmit_append(g, m, &extra);
@@ -526,6 +526,7 @@ void kl_group_receive(struct kl_group *g, uint64_t from_node, struct kl_bytes me
     default:
         st = kl_message_decode(from_node, in, &m, &extra);
         if (st == KL_OK) {
+            kl_group_archive_heard(g, in);
             kl_message_unpacked_free(in);
             in = NULL;
             receive_raft(g, from_node, &m, &extra);

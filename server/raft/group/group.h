@@ -104,9 +104,9 @@ struct kl_group_options {
     unsigned seed; /* raft_seed(); 0 = from entropy */
     /* As kl_log_probe_disk(). NULL: the disk is assumed to respond (stall.c). */
     void (*probe_disk)(const char *dir);
-    /* The archive's progress at startup, and kl_archive_progress_save() or NULL. */
-    struct kl_archive_progress archived;
-    void (*save_archived)(const char *dir, const struct kl_archive_progress *progress);
+    /* The archive's progress at startup, and kl_archived_save() or NULL. */
+    struct kl_archived archived;
+    void (*save_archived)(const char *dir, const struct kl_archived *archived);
     /* store_open opens the live store or, with `staged`, the store being received from a leader;
      * the host chooses LevelDB or memory. store_adopt replaces the live store with the staged one,
      * atomically across crashes; both are closed when it is called. */
@@ -328,6 +328,10 @@ bool kl_group_pins_before(struct kl_group *group, uint64_t index);
 /* Records the call of an archiver at the leader, which tells the followers. `stored` and stored_ms
  * are 0 if its chain is not in the destination yet. [any] */
 void kl_group_archive_report(struct kl_group *group, const struct kl_archive_progress *report);
+/* Records the same call for one archiver. `problem` is "" or says why its
+ * destination cannot be restored. [any] */
+void kl_group_archiver_report(struct kl_group *group, uint64_t archiver,
+                              const struct kl_archive_progress *report, const char *problem);
 /* The index and the timestamp of a command entry. */
 struct kl_log_position {
     uint64_t index, time_ms;
@@ -339,12 +343,18 @@ KL_MUST_USE enum kl_status kl_group_archive_read(struct kl_group *group,
                                                  struct kl_log_position *position,
                                                  struct kl_buf *entries, bool *more);
 struct kl_archive_status {
-    bool known;         /* an archiver has called within the last 7 days */
-    bool empty;         /* it has stored nothing yet; the lag counts from its first call */
-    uint64_t lag_ms;    /* age of the oldest entry that no destination has; 0 = none */
-    uint64_t silent_ms; /* time since the last call of an archiver */
+    bool known;      /* false if the cluster time is unknown, or there is no such archiver */
+    bool heard;      /* the archiver has called this group */
+    bool empty;      /* the group cannot be restored; the lag counts from when that was noticed */
+    uint64_t lag_ms; /* age of the oldest entry that the destination lacks; 0 = none */
+    uint64_t silent_ms; /* time since the last call */
+    char problem[KL_ARCHIVER_TEXT_MAX + 1];
 };
-struct kl_archive_status kl_group_archive_status(struct kl_group *group); /* [any] */
+/* Describes all archivers as one, which is known for 7 days after the last call. [any] */
+struct kl_archive_status kl_group_archive_status(struct kl_group *group);
+/* Describes one archiver. Until it is heard, both ages count from the cluster time since_ms. [any] */
+struct kl_archive_status kl_group_archiver_status(struct kl_group *group, uint64_t archiver,
+                                                  uint64_t since_ms);
 
 /* ---- status, leadership transfer and membership ---- */
 

@@ -75,7 +75,8 @@ struct kl_ack {
     bool reaches_fit, reaches_reliable; /* reported by the node; see placement.c */
     unsigned sync_ms;                   /* how long a sync takes, as the node last reported */
     enum kl_room room;                  /* store space that the node last reported */
-    uint64_t kept_up_us; /* time of its last reply that showed it applying committed entries */
+    uint64_t kept_up_us;   /* time of its last reply that showed it applying committed entries */
+    uint64_t archivers_us; /* earliest time to send it the archivers' positions again */
 };
 
 /* The log indexes that a follower acknowledged as stored while this node was leader. */
@@ -404,8 +405,9 @@ struct kl_group {
         /* The results of kl_tail_trim() in the last step. */
         uint64_t kept_after;
         struct kl_archive_progress progress;
-        struct kl_archive_progress saved;
-        uint64_t save_us; /* earliest start of the next save */
+        struct kl_archived saved;
+        uint8_t sent[KL_ARCHIVER_POSITIONS_LEN_MAX]; /* see kl_group_archive_send() */
+        uint64_t save_us;                            /* earliest start of the next save */
     } archive;
 
     /* State streams. */
@@ -542,6 +544,10 @@ uint64_t kl_group_majority_us(struct kl_group *g);
 /* archive.c */
 void kl_group_archive_init(struct kl_group *g);
 void kl_group_archive_step(struct kl_group *g);
+/* Adds the archive's progress to an AppendEntries. *extra borrows from g until the next call. */
+void kl_group_archive_send(struct kl_group *g, uint64_t to, struct kl_message_extra *extra);
+/* Takes the archivers' positions from a peer's message, if it has any. */
+void kl_group_archive_heard(struct kl_group *g, const Kluis__Peer__Message *in);
 /* Fills the tail with the entries that the snapshot covers, which libraft will not apply again. */
 void kl_group_archive_loaded(void *ctx, const struct raft_snapshot *snapshot, raft_index start,
                              const struct raft_entry *entries, size_t n);

@@ -5,12 +5,20 @@
 #include "common/formats/archive_segment.h"
 #include "server/core/entry.h"
 
+#include <stdatomic.h>
+#include <stdio.h>
+
 enum {
     PAGE_BYTES = 512 << 10,
-    /* Several archivers, or two chains of one, need no table of positions: the lowest position of
-     * each period of this length is kept during the next. */
+    /* The lowest position that any chain reports in a period of this length is kept during the
+     * next period. */
     WINDOW_US = 30000000,
     FORGET_MS = 7 * 86400000, /* An archiver that is silent for this long was switched off. */
+    /* An archiver reports for each of its chains in turn. The furthest position therefore stands
+     * until it has not been repeated for this long, and a problem for the shorter time. */
+    FURTHEST_STANDS_MS = 20000,
+    PROBLEM_STANDS_MS = 3000,
+    CALLING_MS = 60000, /* An archiver that has called within this time still runs. */
 };
 
 struct kl_tail_entry {
@@ -97,13 +105,17 @@ static size_t find_after(const struct kl_tail *t, uint64_t index)
     return low;
 }
 
+/* Returns the time of the first entry after `stored`, or an earlier time, or 0 if there is none. */
+static uint64_t oldest_after(const struct kl_tail *t, uint64_t stored, uint64_t stored_ms)
+{
+    return stored >= t->last  ? 0
+           : stored < t->base ? stored_ms
+                              : t->entries[find_after(t, stored)]->time_ms;
+}
+
 static void find_oldest(struct kl_tail *t)
 {
-    const uint64_t stored = t->progress.stored;
-
-    t->oldest_ms = stored >= t->last  ? 0
-                   : stored < t->base ? t->progress.stored_ms
-                                      : t->entries[find_after(t, stored)]->time_ms;
+    t->oldest_ms = oldest_after(t, t->progress.stored, t->progress.stored_ms);
 }
 
 static void append(struct kl_tail *t, uint64_t index, uint64_t time_ms, struct kl_bytes entry)
@@ -113,6 +125,11 @@ static void append(struct kl_tail *t, uint64_t index, uint64_t time_ms, struct k
 
     if (t->oldest_ms == 0 && index > t->progress.stored) {
         t->oldest_ms = time_ms;
+    }
+    for (struct kl_tail_position *p = t->positions; p < t->positions + t->positions_n; p++) {
+        if (p->oldest_ms == 0 && index > p->stored) {
+            p->oldest_ms = time_ms;
+        }
     }
     if (e == NULL) {
         restart_after(t, index, time_ms);
@@ -143,6 +160,9 @@ void kl_tail_skip(struct kl_tail *t, uint64_t index)
     if (index > t->last) {
         restart_after(t, index, 0);
         find_oldest(t);
+        for (struct kl_tail_position *p = t->positions; p < t->positions + t->positions_n; p++) {
+            p->oldest_ms = oldest_after(t, p->stored, p->stored_ms);
+        }
     }
     (void)pthread_mutex_unlock(&t->lock);
 }
@@ -210,7 +230,7 @@ enum kl_status kl_tail_read(struct kl_tail *t, struct kl_log_position *position,
     return st;
 }
 
-/* ---- the progress of the archivers ---- */
+/* ---- the progress of all archivers together ---- */
 
 static void take(struct kl_tail *t, const struct kl_archive_progress *progress)
 {
@@ -260,16 +280,179 @@ void kl_tail_report(struct kl_tail *t, const struct kl_archive_progress *report)
     (void)pthread_mutex_unlock(&t->lock);
 }
 
+static struct kl_archive_status status_at(uint64_t now_ms, uint64_t oldest_ms, uint64_t seen_ms)
+{
+    return (struct kl_archive_status){
+        .known = now_ms != 0,
+        .lag_ms = oldest_ms == 0 ? 0 : now_ms - lower(now_ms - 1, oldest_ms),
+        .silent_ms = now_ms - lower(now_ms, seen_ms)};
+}
+
 struct kl_archive_status kl_tail_status(struct kl_tail *t)
 {
     const uint64_t now_ms = kl_clock_wall_ms(t->clock);
     struct kl_archive_status status;
 
     (void)pthread_mutex_lock(&t->lock);
-    status.silent_ms = now_ms - lower(now_ms, t->progress.seen_ms);
-    status.known = now_ms != 0 && t->progress.seen_ms != 0 && status.silent_ms <= FORGET_MS;
+    status = status_at(now_ms, t->oldest_ms, t->progress.seen_ms);
+    status.heard = t->progress.seen_ms != 0 && status.silent_ms <= FORGET_MS;
     status.empty = t->progress.stored == 0;
-    status.lag_ms = t->oldest_ms == 0 ? 0 : now_ms - lower(now_ms - 1, t->oldest_ms);
+    for (const struct kl_tail_position *p = t->positions; p < t->positions + t->positions_n; p++) {
+        if (p->problem[0] != '\0' && p->seen_ms + CALLING_MS > t->progress.seen_ms) {
+            memcpy(status.problem, p->problem, sizeof status.problem);
+        }
+    }
     (void)pthread_mutex_unlock(&t->lock);
-    return status.known ? status : (struct kl_archive_status){.known = false};
+    return status.known && status.heard ? status : (struct kl_archive_status){.known = false};
+}
+
+/* ---- the position of each archiver ---- */
+
+static struct kl_tail_position *find_position(struct kl_tail *t, uint64_t archiver)
+{
+    for (struct kl_tail_position *p = t->positions; p < t->positions + t->positions_n; p++) {
+        if (p->archiver == archiver) {
+            return p;
+        }
+    }
+    return NULL;
+}
+
+/* Returns the archiver's position for a call at seen_ms. In a full table, a new position replaces
+ * the one that is silent for longest, and the result is NULL if that would be the new one. */
+static struct kl_tail_position *claim_position(struct kl_tail *t, uint64_t archiver,
+                                               uint64_t seen_ms)
+{
+    struct kl_tail_position *p = find_position(t, archiver);
+
+    if (p != NULL) {
+        return p;
+    }
+    if (t->positions_n < KL_ARCHIVER_POSITIONS_MAX) {
+        p = &t->positions[t->positions_n++];
+    } else {
+        p = t->positions;
+        for (size_t i = 1; i < t->positions_n; i++) {
+            p = t->positions[i].seen_ms < p->seen_ms ? &t->positions[i] : p;
+        }
+        if (p->seen_ms > seen_ms) {
+            return NULL;
+        }
+    }
+    *p = (struct kl_tail_position){.archiver = archiver};
+    return p;
+}
+
+static void move_position(const struct kl_tail *t, struct kl_tail_position *p, uint64_t stored,
+                          uint64_t stored_ms, struct kl_bytes problem)
+{
+    /* Otherwise the known time is kept, because the tail may have dropped its entry. */
+    if (stored != p->stored) {
+        p->oldest_ms = oldest_after(t, stored, stored_ms);
+    }
+    p->stored = stored;
+    p->stored_ms = stored_ms;
+    p->confirmed_ms = p->seen_ms;
+    (void)snprintf(p->problem, sizeof p->problem, "%.*s", (int)problem.len,
+                   (const char *)problem.ptr);
+}
+
+static uint64_t lag_start_ms(const struct kl_tail_position *p)
+{
+    return p->stored == 0 ? p->stored_ms : p->oldest_ms;
+}
+
+static void take_report(struct kl_tail *t, struct kl_tail_position *p,
+                        const struct kl_archive_progress *report, const char *problem)
+{
+    const bool has_problem = problem[0] != '\0';
+    const uint64_t stored = has_problem ? 0 : report->stored;
+    const uint64_t stands_ms = p->problem[0] != '\0' ? PROBLEM_STANDS_MS
+                               : stored < p->stored  ? FURTHEST_STANDS_MS
+                                                     : 0;
+    uint64_t stored_ms = report->stored_ms;
+
+    /* Followers take only a later time. */
+    p->seen_ms = report->seen_ms > p->seen_ms ? report->seen_ms : p->seen_ms + 1;
+    t->positions_changed = true;
+    if (!has_problem && p->seen_ms - p->confirmed_ms < stands_ms) {
+        return;
+    }
+    if (stored == 0) {
+        stored_ms = lag_start_ms(p) != 0 ? lag_start_ms(p) : report->seen_ms;
+    }
+    move_position(t, p, stored, stored_ms, kl_bytes_of(problem, strlen(problem)));
+}
+
+void kl_tail_report_position(struct kl_tail *t, uint64_t archiver,
+                             const struct kl_archive_progress *report, const char *problem)
+{
+    (void)pthread_mutex_lock(&t->lock);
+    take_report(t, claim_position(t, archiver, UINT64_MAX), report, problem);
+    (void)pthread_mutex_unlock(&t->lock);
+}
+
+struct kl_archive_status kl_tail_position_status(struct kl_tail *t, uint64_t archiver,
+                                                 uint64_t since_ms)
+{
+    const uint64_t now_ms = kl_clock_wall_ms(t->clock);
+    struct kl_archive_status status = status_at(now_ms, since_ms, since_ms);
+    const struct kl_tail_position *p;
+
+    (void)pthread_mutex_lock(&t->lock);
+    p = find_position(t, archiver);
+    if (p != NULL) {
+        status = status_at(now_ms, lag_start_ms(p), p->seen_ms);
+        memcpy(status.problem, p->problem, sizeof status.problem);
+    }
+    status.heard = p != NULL;
+    status.empty = p == NULL || p->stored == 0;
+    (void)pthread_mutex_unlock(&t->lock);
+    return status;
+}
+
+size_t kl_tail_write_positions(struct kl_tail *t, bool with_problems, uint8_t *out)
+{
+    uint8_t *at = out;
+
+    (void)pthread_mutex_lock(&t->lock);
+    for (const struct kl_tail_position *p = t->positions; p < t->positions + t->positions_n; p++) {
+        const size_t len = with_problems ? strlen(p->problem) : 0;
+
+        kl_put_be64(at, p->archiver);
+        kl_put_be64(at + 8, p->stored);
+        kl_put_be64(at + 16, p->stored_ms);
+        kl_put_be64(at + 24, p->seen_ms);
+        at[32] = (uint8_t)len;
+        memcpy(at + KL_ARCHIVER_POSITION_HEAD, p->problem, len);
+        at += KL_ARCHIVER_POSITION_HEAD + len;
+    }
+    (void)pthread_mutex_unlock(&t->lock);
+    return (size_t)(at - out);
+}
+
+void kl_tail_learn_positions(struct kl_tail *t, struct kl_bytes positions)
+{
+    (void)pthread_mutex_lock(&t->lock);
+    while (positions.len >= KL_ARCHIVER_POSITION_HEAD &&
+           positions.len - KL_ARCHIVER_POSITION_HEAD >= positions.ptr[32]) {
+        const uint8_t *at = positions.ptr;
+        const struct kl_bytes problem = kl_bytes_of(at + KL_ARCHIVER_POSITION_HEAD, at[32]);
+        const uint64_t seen_ms = kl_get_be64(at + 24);
+        struct kl_tail_position *p = claim_position(t, kl_get_be64(at), seen_ms);
+
+        if (p != NULL && seen_ms > p->seen_ms) {
+            p->seen_ms = seen_ms;
+            move_position(t, p, kl_get_be64(at + 8), kl_get_be64(at + 16), problem);
+            t->positions_changed = true;
+        }
+        positions = kl_bytes_of(problem.ptr + problem.len,
+                                positions.len - KL_ARCHIVER_POSITION_HEAD - problem.len);
+    }
+    (void)pthread_mutex_unlock(&t->lock);
+}
+
+bool kl_tail_positions_changed(struct kl_tail *t)
+{
+    return atomic_exchange(&t->positions_changed, false);
 }

@@ -430,6 +430,8 @@ static enum kl_status encode_append(const struct raft_append_entries *a,
     body.archive_stored = extra->archive.stored;
     body.archive_stored_ms = extra->archive.stored_ms;
     body.archive_seen_ms = extra->archive.seen_ms;
+    body.archivers =
+        (ProtobufCBinaryData){extra->archivers.len, (uint8_t *)(uintptr_t)extra->archivers.ptr};
     body.applied = extra->applied;
     if (n != 0) {
         entries = kl_calloc(n, sizeof *entries);

@@ -32,9 +32,10 @@ struct kl_message_extra {
     /* AppendEntries: as in proto/peer.proto. */
     uint64_t fresh_us, echo, held_us, everywhere;
     struct kl_archive_progress archive;
-    uint64_t stamp;        /* in a result: the follower's timestamp, to be echoed */
-    uint64_t log_end;      /* in a rejection: the follower's last log index plus one */
-    uint64_t applied;      /* the sender's applied index */
+    struct kl_bytes archivers; /* borrowed, and used only for encoding */
+    uint64_t stamp;            /* in a result: the follower's timestamp, to be echoed */
+    uint64_t log_end;          /* in a rejection: the follower's last log index plus one */
+    uint64_t applied;          /* the sender's applied index */
     bool wants_entry;      /* in a result: the follower needs a new entry to continue shredding */
     bool withholds;        /* in a result: the follower serves no clients */
     bool reaches_fit;      /* in a result: the follower reaches a voter that is fit to lead */

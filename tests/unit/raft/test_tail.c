@@ -162,3 +162,128 @@ TEST(tail, reports_the_oldest_entry_that_is_not_stored)
     CHECK(!kl_tail_status(&t).known);
     kl_tail_done(&t);
 }
+
+/* ---- the position of each archiver ---- */
+
+enum { REAL = 11, TRIAL = 22 };
+
+static void call(struct kl_tail *t, uint64_t archiver, uint64_t stored, const char *problem)
+{
+    const struct kl_archive_progress progress = {stored, stored, START_MS + stored, now_ms};
+
+    kl_tail_report(t, &progress);
+    kl_tail_report_position(t, archiver, &progress, problem);
+}
+
+static struct kl_archive_status status_of(struct kl_tail *t, uint64_t archiver)
+{
+    return kl_tail_position_status(t, archiver, START_MS);
+}
+
+static void start_with_entries(struct kl_tail *t)
+{
+    start(t);
+    report(t, 0);
+    add(t, 1, 10);
+    now_ms += 100;
+}
+
+TEST(tail, one_archiver_never_hides_another)
+{
+    struct kl_archive_progress progress;
+    struct kl_tail t;
+
+    start_with_entries(&t);
+    call(&t, REAL, 10, "");
+    add(&t, 11, 12);
+    now_ms += UINT64_C(30) * DAY_MS;
+    (void)kl_tail_trim(&t, &progress);
+    call(&t, TRIAL, 12, "");
+    CHECK_EQ(status_of(&t, TRIAL).lag_ms, 0);
+    CHECK_EQ(status_of(&t, TRIAL).silent_ms, 0);
+    CHECK_EQ(status_of(&t, REAL).lag_ms, now_ms - START_MS - 11);
+    CHECK_EQ(status_of(&t, REAL).silent_ms, UINT64_C(30) * DAY_MS);
+    CHECK(status_of(&t, 33).empty && !status_of(&t, 33).heard);
+    CHECK_EQ(status_of(&t, 33).silent_ms, now_ms - START_MS);
+    kl_tail_done(&t);
+}
+
+TEST(tail, the_furthest_chain_counts_while_it_is_reported)
+{
+    struct kl_tail t;
+
+    start_with_entries(&t);
+    for (int s = 0; s < 100; s++, now_ms += 1000) {
+        call(&t, REAL, 10, "");
+        call(&t, REAL, 0, "");
+        CHECK(!status_of(&t, REAL).empty);
+        CHECK_EQ(status_of(&t, REAL).lag_ms, 0);
+    }
+    for (int s = 0; s < 21; s++, now_ms += 1000) {
+        call(&t, REAL, 7, "");
+    }
+    CHECK_EQ(status_of(&t, REAL).lag_ms, now_ms - START_MS - 8);
+    kl_tail_done(&t);
+}
+
+TEST(tail, a_problem_counts_at_once_and_outlasts_another_chain)
+{
+    struct kl_tail t;
+
+    start_with_entries(&t);
+    call(&t, REAL, 10, "");
+    for (uint64_t s = 0; s < 100; s++, now_ms += 1000) {
+        call(&t, REAL, 10, "not mounted");
+        call(&t, REAL, 10, "");
+        CHECK(status_of(&t, REAL).empty);
+        CHECK(strcmp(status_of(&t, REAL).problem, "not mounted") == 0);
+        CHECK(strcmp(kl_tail_status(&t).problem, "not mounted") == 0);
+        CHECK(status_of(&t, REAL).lag_ms >= 1000 * s);
+    }
+    now_ms += 3000;
+    call(&t, REAL, 10, "");
+    CHECK(!status_of(&t, REAL).empty && status_of(&t, REAL).problem[0] == 0);
+    CHECK_EQ(status_of(&t, REAL).lag_ms, 0);
+    kl_tail_done(&t);
+}
+
+TEST(tail, a_follower_takes_only_newer_and_whole_positions)
+{
+    uint8_t older[KL_ARCHIVER_POSITIONS_LEN_MAX], newer[KL_ARCHIVER_POSITIONS_LEN_MAX];
+    struct kl_tail leader, follower;
+    size_t older_len, newer_len;
+
+    start_with_entries(&follower);
+    start_with_entries(&leader);
+    call(&leader, REAL, 5, "");
+    older_len = kl_tail_write_positions(&leader, true, older);
+    call(&leader, REAL, 7, "");
+    call(&leader, TRIAL, 7, "damaged");
+    newer_len = kl_tail_write_positions(&leader, true, newer);
+    kl_tail_learn_positions(&follower, kl_bytes_of(newer, newer_len - 1));
+    CHECK(!status_of(&follower, TRIAL).heard);
+    kl_tail_learn_positions(&follower, kl_bytes_of(newer, newer_len));
+    CHECK(kl_tail_positions_changed(&follower));
+    kl_tail_learn_positions(&follower, kl_bytes_of(older, older_len));
+    CHECK(!kl_tail_positions_changed(&follower));
+    CHECK_EQ(status_of(&follower, REAL).lag_ms, 92);
+    CHECK(strcmp(status_of(&follower, TRIAL).problem, "damaged") == 0);
+    kl_tail_done(&leader);
+    kl_tail_done(&follower);
+}
+
+TEST(tail, a_full_table_drops_the_longest_silence)
+{
+    struct kl_archived file;
+    struct kl_tail t;
+
+    start_with_entries(&t);
+    for (uint64_t id = 100; id < 200; id++, now_ms++) {
+        call(&t, REAL, 10, "");
+        call(&t, id, 10, "a problem");
+    }
+    CHECK(status_of(&t, REAL).heard && status_of(&t, 199).heard);
+    CHECK(status_of(&t, 100).empty && !status_of(&t, 100).heard);
+    CHECK_EQ(kl_tail_write_positions(&t, false, file.positions), sizeof file.positions);
+    kl_tail_done(&t);
+}
