@@ -15,7 +15,7 @@ struct check {
     const struct kl_node_info *infos[KL_NODES_MAX]; /* In the order of fan_out.nodes. */
     struct kl_finding_list list;
     struct kl_group_answer groups[KL_GROUPS_MAX];
-    bool has_cluster_backup, lacks_answer;
+    bool has_cluster_backup, has_vault_backups, lacks_answer;
 };
 
 /* ---- the layout ---- */
@@ -121,6 +121,7 @@ static void merge_answer(struct check *c, size_t i)
         return;
     }
     c->has_cluster_backup = c->has_cluster_backup || r->has_recent_cluster_backup;
+    c->has_vault_backups = c->has_vault_backups || !r->lacks_vault_backups;
     for (size_t k = 0; k < r->n_findings; k++) {
         const enum kl_check_id id = id_of(r->findings[k]);
 
@@ -149,10 +150,47 @@ static void note_missing_groups(struct check *c, const struct kl_node_layout *la
     }
 }
 
+/* Drops the demands that an archive meets. A recovery file is needed only for vault backups. */
+static void credit_archive(struct check *c, enum kl_archive_verdict archive)
+{
+    bool dropped[KL_CHECKS + 1] = {}, kept[KL_CHECKS + 1] = {};
+    size_t n = 0;
+
+    for (size_t i = 0; i < c->list.n; i++) {
+        Kluis__V1__Finding *f = c->list.items[i];
+        const enum kl_check_id id = id_of(f);
+
+        if (f->unless_archived && (id != KL_CHECK_RECOVERY_FILE || !c->has_vault_backups)) {
+            dropped[id] = true;
+        } else {
+            kept[id] = true;
+            c->list.items[n++] = f;
+        }
+    }
+    c->list.n = n;
+    for (enum kl_check_id id = 0; id < KL_CHECKS; id++) {
+        if (!dropped[id] || kept[id]) {
+            continue;
+        }
+        if (archive != KL_ARCHIVE_CURRENT) {
+            kl_findings_unchecked(&c->list, id, "the archive could not be checked", NULL);
+            continue;
+        }
+        kl_findings_note(&c->list, id, "passed",
+                         id == KL_CHECK_RECOVERY_FILE
+                             ? "the cluster has a current archive, and no vault backups"
+                             : "the current archive protects the vaults that have no backups",
+                         "", NULL);
+    }
+}
+
 static void check_backups(struct check *c, const struct kl_node_view *node)
 {
     const enum kl_archive_verdict archive = kl_archive_status_judge(node, c->groups, &c->list);
 
+    if (archive >= KL_ARCHIVE_UNCHECKED) {
+        credit_archive(c, archive);
+    }
     if (archive == KL_ARCHIVE_CURRENT) {
         kl_findings_note(&c->list, KL_CHECK_CLUSTER_BACKUP, "passed",
                          "the cluster has a current archive", "", NULL);

@@ -82,44 +82,76 @@ static void check_clock(const struct kl_node_view *node, struct kl_finding_list 
 /* ---- its groups ---- */
 
 struct unsaved {
-    uint64_t time_ms, calendar_ms;
     size_t n;
     char example[KL_VAULT_NAME_MAX + 1];
 };
 
+struct vault_backups {
+    uint64_t time_ms, calendar_ms;
+    bool exist;           /* Some vault, which may be deleted, has a backup or a schedule. */
+    struct unsaved late;  /* Live vaults that have either. */
+    struct unsaved never; /* Live vaults that have neither. */
+};
+
 static bool count_unsaved(void *arg, const Kluis__Store__VaultRecord *vault)
 {
-    struct unsaved *u = arg;
+    struct vault_backups *b = arg;
+    const bool has_backups = vault->backup != NULL || vault->backup_ms != 0;
     const bool late = vault->backup == NULL
-                          ? vault->backup_ms + UNSCHEDULED_DAYS * KL_DAY_MS < u->time_ms
+                          ? vault->backup_ms + UNSCHEDULED_DAYS * KL_DAY_MS < b->time_ms
                           : vault->backup_failed_ms != 0 ||
-                                vault->backup_due_ms + BACKUP_LATE_MS < u->calendar_ms;
+                                vault->backup_due_ms + BACKUP_LATE_MS < b->calendar_ms;
+    struct unsaved *u = has_backups ? &b->late : &b->never;
 
-    if ((late || vault->backup_ms == 0) && u->n++ == 0) {
+    b->exist = b->exist || has_backups;
+    if (vault->deleted_ms == 0 && (late || vault->backup_ms == 0) && u->n++ == 0) {
         (void)snprintf(u->example, sizeof u->example, "%s", vault->name);
     }
     return true;
 }
 
+/* Marks the findings from place `first` on, which check.c drops if the archive is current. */
+static void mark_unless_archived(struct kl_finding_list *list, size_t first)
+{
+    for (size_t i = first; i < list->n; i++) {
+        list->items[i]->unless_archived = true;
+    }
+}
+
+static void note_unsaved(struct kl_call *call, const struct unsaved *u, uint16_t group,
+                         const char *lack, struct kl_finding_list *list)
+{
+    const struct kl_resource root = {.method = call->route->method};
+
+    if (u->n != 0 && !kl_call_holds(call, KL_PERMISSION_VAULT_LIST, &root)) {
+        kl_findings_fail(list, KL_CHECK_VAULT_BACKUPS, "group %u has vaults without a %s (%zu)",
+                         (unsigned)group, lack, u->n);
+    } else if (u->n == 1) {
+        kl_findings_fail(list, KL_CHECK_VAULT_BACKUPS, "the vault %s has no %s", u->example, lack);
+    } else if (u->n != 0) {
+        kl_findings_fail(list, KL_CHECK_VAULT_BACKUPS,
+                         "%zu vaults of group %u have no %s, such as %s", u->n, (unsigned)group,
+                         lack, u->example);
+    }
+}
+
 static enum kl_status check_vaults(struct kl_call *call, const struct kl_view *view, uint16_t group,
                                    struct kl_finding_list *list)
 {
-    const struct kl_resource root = {.method = call->route->method};
-    struct unsaved u = {.time_ms = call->time_ms,
-                        .calendar_ms = kl_core_calendar_ms(view, call->time_ms)};
-    const enum kl_status st = kl_core_vaults(view, KL_WANT_LIVE, "", count_unsaved, &u);
+    Kluis__V1__ClusterCheckNodeResponse *r = kl_response(call);
+    struct vault_backups b = {.time_ms = call->time_ms,
+                              .calendar_ms = kl_core_calendar_ms(view, call->time_ms)};
+    enum kl_status st = kl_core_vaults(view, KL_WANT_LIVE, "", count_unsaved, &b);
+    size_t first;
 
-    if (u.n != 0 && !kl_call_holds(call, KL_PERMISSION_VAULT_LIST, &root)) {
-        kl_findings_fail(list, KL_CHECK_VAULT_BACKUPS,
-                         "group %u has vaults without a recent backup (%zu)", (unsigned)group, u.n);
-    } else if (u.n == 1) {
-        kl_findings_fail(list, KL_CHECK_VAULT_BACKUPS, "the vault %s has no recent backup",
-                         u.example);
-    } else if (u.n != 0) {
-        kl_findings_fail(list, KL_CHECK_VAULT_BACKUPS,
-                         "%zu vaults of group %u have no recent backup, such as %s", u.n,
-                         (unsigned)group, u.example);
+    if (st == KL_OK && !b.exist) {
+        st = kl_core_vaults(view, KL_WANT_DELETED, "", count_unsaved, &b);
     }
+    r->lacks_vault_backups = r->lacks_vault_backups && !b.exist;
+    note_unsaved(call, &b.late, group, "recent backup", list);
+    first = list->n;
+    note_unsaved(call, &b.never, group, "backup", list);
+    mark_unless_archived(list, first);
     return st;
 }
 
@@ -164,10 +196,13 @@ static enum kl_status check_group(struct kl_call *call, struct kl_group *group,
     kl_group_read_local_end(group, &read);
     check_members(call->node, group, list);
     if (!saved) {
+        const size_t first = list->n;
+
         kl_findings_fail(
             list, KL_CHECK_RECOVERY_FILE,
             "the backup key has no copy outside the cluster under the current seal, so "
             "older vault backups may be lost with the cluster");
+        mark_unless_archived(list, first);
     }
     if (level < KL_LEVEL_NEWEST) {
         kl_findings_fail(list, KL_CHECK_FEATURE_LEVEL,
@@ -189,6 +224,7 @@ enum kl_status kl_plan_cluster_check_node(struct kl_call *call, struct kl_plan *
     if (r == NULL || node->examine == NULL || call->time_ms == 0) {
         return r == NULL ? KL_NO_MEMORY : KL_UNAVAILABLE;
     }
+    r->lacks_vault_backups = true;
     r->groups = kl_arena_array(call->arena, layout->groups_n, sizeof *r->groups);
     r->archives = kl_arena_array(call->arena, layout->groups_n, sizeof(Kluis__V1__GroupArchive *));
     for (size_t i = 0; r->groups != NULL && r->archives != NULL && i < layout->groups_n; i++) {
