@@ -103,6 +103,9 @@ static const char usage[] =
     "  kluisd --operator-token pkcs11[:LABEL] --config FILE\n"
     "                                     derive it from the seal key in the node's HSM\n"
     "\n"
+    "  kluisd --seal-id FILE              print the id by which messages and archives name a "
+    "seal;\n"
+    "                                     FILE can also be - or pkcs11, as above\n"
     "  kluisd --version [--verbose]       print the version; --verbose also logs the commit\n"
     "  kluisd --help                      print this text\n"
     "\n";
@@ -119,7 +122,7 @@ static const char signals_and_codes[] =
 
 struct arguments {
     const char *config, *dir, *listen, *make_ca, *issue, *make_seal, *make_token, *operator_token,
-        *https, *make_shares;
+        *https, *make_shares, *seal_id;
     const char *name, *cluster, *hosts;
     uint64_t node_id, day_ms, days, shares, threshold, reload;
     bool init, join, check, dev, renew, make_hsm_keys, replicable, microsoft_names;
@@ -145,6 +148,7 @@ enum option_id {
     OPT_THRESHOLD,
     OPT_MAKE_TOKEN,
     OPT_OPERATOR_TOKEN,
+    OPT_SEAL_ID,
     OPT_NAME,
     OPT_CLUSTER,
     OPT_NODE_ID,
@@ -177,6 +181,7 @@ static const struct option options[] = {
     {"threshold", required_argument, NULL, OPT_THRESHOLD},
     {"make-token", required_argument, NULL, OPT_MAKE_TOKEN},
     {"operator-token", required_argument, NULL, OPT_OPERATOR_TOKEN},
+    {"seal-id", required_argument, NULL, OPT_SEAL_ID},
     {"name", required_argument, NULL, OPT_NAME},
     {"cluster", required_argument, NULL, OPT_CLUSTER},
     {"node-id", required_argument, NULL, OPT_NODE_ID},
@@ -220,6 +225,7 @@ static bool take_text(struct arguments *a, int id, const char *value)
         [OPT_MAKE_SHARES - OPT_CONFIG] = &a->make_shares,
         [OPT_MAKE_TOKEN - OPT_CONFIG] = &a->make_token,
         [OPT_OPERATOR_TOKEN - OPT_CONFIG] = &a->operator_token,
+        [OPT_SEAL_ID - OPT_CONFIG] = &a->seal_id,
         [OPT_NAME - OPT_CONFIG] = &a->name,
         [OPT_CLUSTER - OPT_CONFIG] = &a->cluster,
         [OPT_HOSTS - OPT_CONFIG] = &a->hosts,
@@ -392,13 +398,14 @@ static int make_shares(const struct arguments *a)
     return KL_EXIT_OK;
 }
 
-/* Loads the seal that --operator-token names: a seal file, shares on standard input, or an HSM
- * key. */
+/* Loads the seal that --operator-token or --seal-id names: a seal file, shares on standard input,
+ * or an HSM key. */
 static enum kl_status seal_of(const struct arguments *a, struct kl_seal **out, char *err,
                               size_t err_len)
 {
     static const char token[] = "pkcs11:";
-    const char *from = a->operator_token;
+    const char *option = a->seal_id != NULL ? "--seal-id" : "--operator-token";
+    const char *from = a->seal_id != NULL ? a->seal_id : a->operator_token;
     const bool labelled = strncmp(from, token, sizeof token - 1) == 0;
     struct kl_config *config;
     enum kl_status st;
@@ -408,13 +415,13 @@ static enum kl_status seal_of(const struct arguments *a, struct kl_seal **out, c
     }
     if (strncmp(from, "kluis-share.", 12) == 0) {
         (void)snprintf(err, err_len,
-                       "do not put seal shares on the command line; use --operator-token - to "
-                       "enter them on standard input");
+                       "do not put seal shares on the command line; use %s - to "
+                       "enter them on standard input",
+                       option);
         return KL_INVALID_ARGUMENT;
     }
     if (a->config == NULL && (labelled || strcmp(from, "pkcs11") == 0) && access(from, F_OK) != 0) {
-        (void)snprintf(err, err_len,
-                       "--operator-token pkcs11 needs --config FILE to locate the HSM");
+        (void)snprintf(err, err_len, "%s pkcs11 needs --config FILE to locate the HSM", option);
         return KL_INVALID_ARGUMENT;
     }
     if (a->config == NULL || (!labelled && strcmp(from, "pkcs11") != 0)) {
@@ -454,6 +461,23 @@ static int operator_token(const struct arguments *a)
     return fflush(stdout) == 0
                ? KL_EXIT_OK
                : fail(KL_EXIT_INTERNAL, "cannot write the token to standard output");
+}
+
+static int print_seal_id(const struct arguments *a)
+{
+    char id[2 * KL_SEAL_ID_LEN + 1];
+    char err[ERR_LEN] = "out of memory";
+    struct kl_seal *seal = NULL;
+
+    (void)kl_crypto_harden();
+    if (seal_of(a, &seal, err, sizeof err) != KL_OK) {
+        return fail(KL_EXIT_CONFIG, err);
+    }
+    kl_hex_encode(kl_seal_id(seal), KL_SEAL_ID_LEN, id);
+    kl_seal_free(seal);
+    (void)printf("%s\n", id);
+    return fflush(stdout) == 0 ? KL_EXIT_OK
+                               : fail(KL_EXIT_INTERNAL, "cannot write the id to standard output");
 }
 
 static int make_files(const struct arguments *a)
@@ -755,7 +779,7 @@ static int modes(const struct arguments *a)
 {
     return a->init + a->join + a->check + a->dev + a->make_hsm_keys + (a->make_ca != NULL) +
            (a->issue != NULL) + (a->make_seal != NULL) + (a->make_token != NULL) +
-           (a->operator_token != NULL) + (a->make_shares != NULL);
+           (a->operator_token != NULL) + (a->make_shares != NULL) + (a->seal_id != NULL);
 }
 
 /* Returns a message if some of the options cannot be used together, and otherwise NULL. */
@@ -763,7 +787,8 @@ static const char *wrong_combination(const struct arguments *a)
 {
     if (modes(a) > 1) {
         return "only one of --init, --join, --check, --dev, --make-ca, --issue, --make-seal, "
-               "--make-shares, --make-hsm-keys and --make-token can be given at a time\n"
+               "--make-shares, --make-hsm-keys, --make-token, --operator-token and --seal-id can "
+               "be given at a time\n"
                "Try 'kluisd --help'.";
     }
     if (a->reload != 0 && (modes(a) != 0 || a->config != NULL)) {
@@ -833,6 +858,9 @@ static int run_command(int argc, char **argv)
     if (a.make_ca != NULL || a.issue != NULL || a.make_seal != NULL || a.make_token != NULL ||
         a.operator_token != NULL || a.make_shares != NULL) {
         return make_files(&a);
+    }
+    if (a.seal_id != NULL) {
+        return print_seal_id(&a);
     }
     if (a.reload != 0) {
         return kl_reload_main((pid_t)a.reload);
