@@ -1,4 +1,4 @@
-kluis_library(kl_recover recover.c recover_files.c recover_plan.c restore.c restore_authorities.c restore_file.c restore_topology.c
+kluis_library(kl_recover recover.c recover_archive.c recover_files.c recover_plan.c restore.c restore_authorities.c restore_file.c restore_topology.c
               restore_nodes.c restore_warnings.c chain_check.c replay.c restore_source.c saved_cluster.c arguments.c
               archive_keys.c replay_cluster.c restore_archive.c settle_moves.c scratch_cluster.c scratch_dir.c)
 target_sources(kl_recover PRIVATE withdrawals/withdrawals.c withdrawals/comparison.c withdrawals/principals.c

@@ -13,6 +13,7 @@
 #include "server/node/tasks/copies.h"
 #include "server/node/tasks/seal_manager.h"
 #include "server/recover/arguments.h"
+#include "server/recover/recover_archive.h"
 #include "server/recover/recover_files.h"
 #include "server/recover/recover_plan.h"
 
@@ -39,6 +40,8 @@ static const char usage[] =
     "      Shows whether to continue from this node and what may be lost. Changes nothing.\n"
     "  ... --accept-data-loss\n"
     "      Makes this node the only voter of each of its groups that has lost its majority.\n"
+    "  ... --accept-data-loss --ignore-archive\n"
+    "      Does the same for an archived cluster, whose archive may hold newer writes.\n"
     "  kluisd recover --config FILE --override RECOVERY\n"
     "      Lets this stopped node ignore one mistaken recovery. Needs the seal: the configured\n"
     "      file or HSM, or shares on standard input. Stop the recovered nodes first.\n"
@@ -57,7 +60,7 @@ static const char usage[] =
 
 struct recovery {
     const char *config_path, *lost_text, *reports_text, *groups_text, *override_text;
-    bool report, accept;
+    bool report, accept, ignore_archive;
     struct kl_config *config;
     struct kl_datadir data;
     struct kl_recover_report own;
@@ -87,6 +90,7 @@ enum option_id {
     OPT_LOST,
     OPT_GROUPS,
     OPT_ACCEPT,
+    OPT_IGNORE_ARCHIVE,
     OPT_OVERRIDE,
     OPT_HELP
 };
@@ -98,10 +102,35 @@ static const struct option options[] = {
     {"lost", required_argument, NULL, OPT_LOST},
     {"groups", required_argument, NULL, OPT_GROUPS},
     {"accept-data-loss", no_argument, NULL, OPT_ACCEPT},
+    {"ignore-archive", no_argument, NULL, OPT_IGNORE_ARCHIVE},
     {"override", required_argument, NULL, OPT_OVERRIDE},
     {"help", no_argument, NULL, OPT_HELP},
     {NULL, 0, NULL, 0},
 };
+
+/* Returns -1 if the options fit together, or the exit code. */
+static int check_options(const struct recovery *r)
+{
+    if (r->config_path == NULL) {
+        return fail(KL_EXIT_USAGE, "--config FILE is required\n"
+                                   "Try 'kluisd recover --help'.");
+    }
+    if (r->override_text != NULL && (r->lost_text != NULL || r->reports_text != NULL ||
+                                     r->groups_text != NULL || r->report || r->accept)) {
+        return fail(KL_EXIT_USAGE, "--override can be combined only with --config");
+    }
+    if (r->lost_text == NULL && (r->accept || r->groups_text != NULL)) {
+        return fail(KL_EXIT_USAGE,
+                    "--lost ID[,ID...] is required: list the nodes that are permanently lost");
+    }
+    if (r->lost_text != NULL && r->report) {
+        return fail(KL_EXIT_USAGE, "only one of --report and --lost can be given");
+    }
+    if (r->ignore_archive && r->lost_text == NULL) {
+        return fail(KL_EXIT_USAGE, "--ignore-archive can be given only with --lost");
+    }
+    return -1;
+}
 
 /* Parses the options. Returns -1 to continue, or the exit code. */
 static int take_options(struct recovery *r, int argc, char **argv)
@@ -128,6 +157,9 @@ static int take_options(struct recovery *r, int argc, char **argv)
         case OPT_ACCEPT:
             r->accept = true;
             break;
+        case OPT_IGNORE_ARCHIVE:
+            r->ignore_archive = true;
+            break;
         case OPT_OVERRIDE:
             r->override_text = optarg;
             break;
@@ -143,22 +175,7 @@ static int take_options(struct recovery *r, int argc, char **argv)
         (void)fprintf(stderr, "kluisd recover: unexpected argument '%s'\n", argv[optind]);
         return KL_EXIT_USAGE;
     }
-    if (r->config_path == NULL) {
-        return fail(KL_EXIT_USAGE, "--config FILE is required\n"
-                                   "Try 'kluisd recover --help'.");
-    }
-    if (r->override_text != NULL && (r->lost_text != NULL || r->reports_text != NULL ||
-                                     r->groups_text != NULL || r->report || r->accept)) {
-        return fail(KL_EXIT_USAGE, "--override can be combined only with --config");
-    }
-    if (r->lost_text == NULL && (r->accept || r->groups_text != NULL)) {
-        return fail(KL_EXIT_USAGE,
-                    "--lost ID[,ID...] is required: list the nodes that are permanently lost");
-    }
-    if (r->lost_text != NULL && r->report) {
-        return fail(KL_EXIT_USAGE, "only one of --report and --lost can be given");
-    }
-    return -1;
+    return check_options(r);
 }
 
 /* Parses a comma-separated list of ids, such as "1,2,3". */
@@ -649,8 +666,8 @@ static enum kl_status audit(struct recovery *r, enum kl_status result)
 {
     char subject[256];
 
-    (void)snprintf(subject, sizeof subject, "node %llu lost %s", (unsigned long long)r->own.node,
-                   r->lost_text);
+    (void)snprintf(subject, sizeof subject, "node %llu lost %s%s", (unsigned long long)r->own.node,
+                   r->lost_text, r->ignore_archive ? " ignoring the archive" : "");
     return kl_node_audit_offline(r->config, "kluisd/Recover", subject, result, r->err,
                                  sizeof r->err);
 }
@@ -771,8 +788,16 @@ static int run(struct recovery *r)
     (void)printf("\n");
     (void)fflush(stdout);
     code = judge(r);
-    if (code != KL_EXIT_OK || r->accept) {
-        return code != KL_EXIT_OK ? code : act(r);
+    if (code != KL_EXIT_OK) {
+        return code;
+    }
+    if (kl_recover_print_archive(r->config->data_dir, &r->own, r->verdicts) && !r->ignore_archive) {
+        return fail(KL_EXIT_REFUSED,
+                    "nothing has been changed, because the archive may hold newer writes; to give "
+                    "them up and carry out this plan, add --accept-data-loss and --ignore-archive");
+    }
+    if (r->accept) {
+        return act(r);
     }
     return fail(KL_EXIT_REFUSED,
                 "nothing has been changed; add --accept-data-loss to carry out this plan");
