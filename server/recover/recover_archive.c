@@ -1,51 +1,63 @@
 /* Implements recover_archive.h. */
 #include "server/recover/recover_archive.h"
 
+#include "common/alloc.h"
 #include "common/os/datetime.h"
-#include "server/handlers/backup/archivers.h"
-#include "server/raft/log/archived.h"
+#include "server/core/core.h"
+#include "server/core/records/store_keys.h"
+
+#include "item.pb-c.h"
 
 #include <limits.h>
 #include <stdio.h>
 
-static enum kl_status read_archivers(void *archivers, const struct kl_view *metadata)
+static void announce(bool *archived)
 {
-    return kl_archivers_read(metadata, archivers);
+    if (!*archived) {
+        (void)printf("\nthis cluster was archived, and the archive may hold newer writes\n");
+    }
+    *archived = true;
 }
 
-/* Finds an archiver that is not registered: below feature level 20, or if the store is behind its
- * log or unreadable. */
-static bool has_heard_an_archiver(const char *data_dir, const struct kl_recover_report *own)
+static bool print_archiver(void *archived, const Kluis__Store__ItemRecord *record)
 {
-    for (size_t i = 0; i < own->groups_n; i++) {
-        char dir[PATH_MAX];
+    Kluis__Item__Archiver *a =
+        kluis__item__archiver__unpack(&kl_pb_allocator, record->value.len, record->value.data);
 
-        (void)snprintf(dir, sizeof dir, "%s/g%u", data_dir, (unsigned)own->groups[i].id);
-        if (kl_archived_load(dir).progress.seen_ms != 0) {
-            return true;
-        }
+    announce(archived);
+    if (a != NULL) {
+        (void)printf("  archiver: principal %s, destination %s\n", a->principal,
+                     a->destination[0] == '\0' ? "not reported" : a->destination);
     }
-    return false;
+    kl_pb_wipe_free((ProtobufCMessage *)a, &kl_pb_allocator);
+    return true;
+}
+
+static enum kl_status print_archivers(void *archived, const struct kl_view *metadata)
+{
+    return kl_core_items(metadata, kl_metadata_id(), KL_ITEM_ARCHIVER, "", print_archiver,
+                         archived);
 }
 
 bool kl_recover_print_archive(const char *data_dir, const struct kl_recover_report *own,
                               const struct kl_recover_verdict *verdicts)
 {
-    struct kl_archivers archivers = {};
     char dir[PATH_MAX], err[256];
+    bool archived = false;
 
+    /* The logs also know an archiver that is not registered: below feature level 20, or if the
+     * store is behind or unreadable. */
+    for (size_t i = 0; i < own->groups_n; i++) {
+        if (own->groups[i].log.archived) {
+            announce(&archived);
+        }
+    }
     (void)snprintf(dir, sizeof dir, "%s/g0", data_dir);
-    if (kl_offline_read(dir, read_archivers, &archivers, err, sizeof err) != KL_OK) {
-        archivers.n = 0; /* An unreadable store must not prevent the recovery. */
+    if (kl_offline_read(dir, print_archivers, &archived, err, sizeof err) != KL_OK && archived) {
+        (void)printf("  the archivers cannot be named: %s\n", err);
     }
-    if (archivers.n == 0 && !has_heard_an_archiver(data_dir, own)) {
+    if (!archived) {
         return false;
-    }
-    (void)printf(
-        "\nthis cluster was archived, and the archive may hold newer writes than this node\n");
-    for (const struct kl_archiver *a = archivers.list; a < archivers.list + archivers.n; a++) {
-        (void)printf("  archiver: principal %s, destination %s\n", a->principal,
-                     a->destination[0] == '\0' ? "not reported" : a->destination);
     }
     for (size_t i = 0; i < own->groups_n; i++) {
         const struct kl_recover_group *g = &own->groups[i];

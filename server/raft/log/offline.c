@@ -5,6 +5,7 @@
 #include "server/core/core.h"
 #include "server/core/entry.h"
 #include "server/raft/libraft/no_transport.h"
+#include "server/raft/log/archived.h"
 #include "server/raft/log/logdir.h"
 #include "server/raft/snapshot/snapshot.h"
 #include "server/runtime/log.h"
@@ -494,7 +495,7 @@ static struct kl_offline_terms state_terms(const char *dir, const struct kl_offl
 enum kl_status kl_offline_inspect(const char *dir, uint64_t node_id, struct kl_offline_log *out,
                                   char *err, size_t err_len)
 {
-    struct kl_offline_log found = {.term = 0};
+    struct kl_offline_log found = {.archived = kl_archived_load(dir).progress.seen_ms != 0};
     char copy[PATH_LEN];
     struct log l;
     enum kl_status st;

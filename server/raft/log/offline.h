@@ -31,6 +31,7 @@ struct kl_offline_log {
      * term is unknown. */
     uint64_t applied_term;
     uint64_t last_ms; /* timestamp of the last command entry; 0 = none */
+    bool archived;    /* the replica remembers the call of an archiver (archived.h) */
     size_t members_n; /* number of members in the log's newest configuration */
     struct kl_offline_member members[KL_NODES_MAX];
 };
