@@ -791,8 +791,8 @@ TEST(roles, cluster_backup_allows_nothing_else)
     for (size_t i = 0; i < n; i++) {
         const struct kl_method *m = routes[i].method;
         const bool wanted = strstr(m->path, V1 "Cluster/Backup") != NULL ||
-                            strstr(m->path, V1 "Cluster/Archive") != NULL ||
-                            m == KL_RPC(Recovery, Export);
+                            m == KL_RPC(Cluster, ArchiveBegin) ||
+                            m == KL_RPC(Cluster, ArchiveRead) || m == KL_RPC(Recovery, Export);
 
         if (role_allows(&role, &routes[i]) != wanted) {
             fail_msg("%s is %s", m->path, wanted ? "refused" : "allowed");
