@@ -39,7 +39,7 @@ add_test(NAME compat_upgrade COMMAND compat_upgrade "upgrade.*")
 add_test(NAME compat_upgrade_between COMMAND compat_upgrade "upgrade_between.*")
 set_tests_properties(compat_upgrade compat_upgrade_between PROPERTIES TIMEOUT 900 LABELS compat SKIP_RETURN_CODE 77)
 
-foreach(script accident archive checks conditions revocations rolling signatures stored tokens)
+foreach(script accident archive archivers checks conditions revocations rolling signatures stored tokens)
   add_test(NAME compat_${script} COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/${script}.py $<TARGET_FILE:kluisd>
                                          $<TARGET_FILE:kluis>)
   set_tests_properties(compat_${script} PROPERTIES TIMEOUT 600 LABELS compat SKIP_RETURN_CODE 77)

@@ -787,7 +787,7 @@ class Journeys:
 
 
 class LastJourneys:
-    """These run once, because the cluster remembers an archiver for days, and the old password stops working."""
+    """These run once, because the cluster remembers an archiver, and the old password stops working."""
 
     def the_cluster_page_shows_the_archive(self, b):
         sign_in(b)
@@ -797,9 +797,12 @@ class LastJourneys:
         Path("destination").mkdir()
         archiver = subprocess.Popen(["kluis", "archive", "run", "--to", "destination"])
         refresh_until(b, "Has every write")
-        b.sees("Archiver called")
+        b.sees("Archiver called", "destination: Has every write")
         b.look("cluster-archive")
-        archiver.terminate()
+        Path("destination").rename("unmounted")
+        refresh_until(b, "destination cannot be restored: ")
+        b.look("cluster-archive-broken")
+        archiver.kill()
         archiver.wait()
 
     def change_the_password(self, b):
