@@ -66,11 +66,11 @@ def cut_off_replica_reports_nothing(c):
     await_current(c)
 
 
-def lost_destination_shows_as_lag(c):
+def lost_destination_is_reported(c):
     os.rename("archive", "away")
+    await_finding(c, "failed: the archive cannot be restored: the destination ")
     c.kluis("secret set --vault-name west --name db --value late")
     until("the lag to grow", lambda: max(ages(c, 2, LAG), default=0) > LIMIT_S)
-    await_finding(c, "failed: the archive is behind: the oldest write that is not archived is ")
     # The leadership returns to the west at about this time, and the group can report nothing meanwhile.
     until("the REST API", lambda: (group := over_https(c)[1]) and group["lagMs"] > LIMIT_S * 1000)
     os.rename("away", "archive")
@@ -109,7 +109,7 @@ def main():
             try:
                 await_current(c)
                 cut_off_replica_reports_nothing(c)
-                lost_destination_shows_as_lag(c)
+                lost_destination_is_reported(c)
             finally:
                 archiver.kill()
         dead_archiver_is_noticed_and_blocks_no_restart(c)

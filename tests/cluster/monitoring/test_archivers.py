@@ -156,6 +156,13 @@ def a_problem_is_shown_while_nothing_is_written(c, caller):
     c.expect("passed", meanwhile=caller.call)
 
 
+def an_archiver_that_stores_nothing_falls_behind(c, caller):
+    c.kluis("secret set --vault-name team --name db --value late")
+    c.skip(2 * MINUTE)
+    marks = dict(caller.marks)
+    c.expect("failed: the archive is behind", meanwhile=lambda: (caller.call(), caller.marks.update(marks)))
+
+
 def a_silent_metadata_group_is_named(c, caller):
     metadata = caller.marks.pop(0)
     c.skip(2 * MINUTE)
@@ -218,6 +225,7 @@ def main():
         a_second_archiver_hides_no_dead_one(c)
         caller = an_upgraded_archiver_leaves_no_entry_behind(c)
         a_problem_is_shown_while_nothing_is_written(c, caller)
+        an_archiver_that_stores_nothing_falls_behind(c, caller)
         a_silent_metadata_group_is_named(c, caller)
         archivers_are_limited(c, caller)
         recover_needs_consent_to_ignore_the_archive(c)
