@@ -101,16 +101,17 @@ static const char usage[] =
     "  kluisd --operator-token FILE       derive it from a seal file\n"
     "  kluisd --operator-token -          derive it from shares on standard input\n"
     "  kluisd --operator-token pkcs11[:LABEL] --config FILE\n"
-    "                                     derive it from the seal key in the node's HSM\n"
+    "                                     derive it from the seal key in the node's HSM\n";
+
+/* The help continues here, because C limits the length of a string. */
+static const char usage_end[] =
     "\n"
     "  kluisd --seal-id FILE              print the id by which messages and archives name a "
     "seal;\n"
     "                                     FILE can also be - or pkcs11, as above\n"
     "  kluisd --version [--verbose]       print the version; --verbose also logs the commit\n"
     "  kluisd --help                      print this text\n"
-    "\n";
-
-static const char signals_and_codes[] =
+    "\n"
     "Signals: SIGTERM and SIGINT transfer leadership, finish running calls, sync and exit with 0.\n"
     "SIGHUP reloads the certificates, the static tokens and the other settings that kluisd(8)\n"
     "marks with (reload), and reopens the audit log and the log file.\n"
@@ -296,7 +297,7 @@ static int take_option(struct arguments *a, int id)
     case OPT_THRESHOLD:
         return number("threshold", optarg, 2, KL_SHARES_MAX, &a->threshold) ? -1 : KL_EXIT_USAGE;
     case OPT_HELP:
-        (void)printf("%s%s", usage, signals_and_codes);
+        (void)printf("%s%s", usage, usage_end);
         return KL_EXIT_OK;
     default:
         break;
