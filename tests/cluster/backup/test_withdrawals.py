@@ -35,8 +35,10 @@ class Site(Archived):
         return stamp(now)
 
     def archive_everything(self):
-        self.await_archived(time.time())
-        self.stop_archiver()
+        """Ends with a write, because the archiver of an idle cluster seldom stores a file."""
+        now = time.time()
+        self.kluis(f"group create --name written-{time.monotonic_ns()}")
+        self.await_archived(now)
 
     def prove_seal(self):
         Path("proof").write_text(self.kluisd("--operator-token", "seal"))
@@ -400,6 +402,7 @@ def access_is_withdrawn(c):
     c.purge("team", "db", "")
     c.kluis("vault set-policy --name team --spn gained --secret-permissions get")
     c.archive_everything()
+    c.stop_archiver()
     for case in (the_operator_must_choose, undo_gives_everything_back, keep_gives_the_intersection, the_indexes_agree,
                  new_files_carry_the_choice):
         print(case.__name__, flush=True)
@@ -413,6 +416,7 @@ def replace_keys_and_tokens(c):
     c.kluis("operator rotate --backup-key")
     c.kluis(f"operator retire --key-id {key_id} --force {c.prove_seal()}")
     c.archive_everything()
+    c.stop_archiver()
     for n in NODES:
         c.restart(n, c.spare_token, "")
     until("the cluster", lambda: c.succeeds("vault list"))
@@ -421,6 +425,7 @@ def replace_keys_and_tokens(c):
     os.mkdir(c.destination)
     c.start_archiver()
     c.archive_everything()
+    c.stop_archiver()
 
 
 def keys_are_replaced(c):
@@ -469,7 +474,7 @@ def the_seal_is_replaced(c):
     c.kluisd("--make-seal", "new-seal")
     c.start_archiver()
     moment = c.moment()
-    c.await_archived(time.time())
+    c.archive_everything()
     reseal()
     until("a chain with the new seal", lambda: len({period["seal"] for period in c.periods()}) == 2)
     c.stop_archiver()
