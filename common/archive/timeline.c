@@ -1,8 +1,6 @@
 /* Implements timeline.h. */
 #include "common/archive/timeline.h"
 
-enum { TOLERANCE_MS = 5000 }; /* The two kinds of time may differ this much more in another file. */
-
 static bool has_period(const struct kl_archive_file *f)
 {
     return f->from_ms <= f->until_ms;
@@ -114,8 +112,8 @@ static bool has_chain_between(const struct kl_archive_catalog *catalog,
          o++) {
         const uint64_t ms = o > c ? o->start_ms : kl_archive_end_ms(o);
 
-        if (o != c && strcmp(o->cluster, c->cluster) == 0 && from_ms <= ms + TOLERANCE_MS &&
-            ms <= until_ms + TOLERANCE_MS) {
+        if (o != c && strcmp(o->cluster, c->cluster) == 0 && from_ms <= ms + KL_ARCHIVE_JUMP_MS &&
+            ms <= until_ms + KL_ARCHIVE_JUMP_MS) {
             return true;
         }
     }
@@ -141,7 +139,7 @@ static struct claim claim_of(const struct kl_archive_catalog *catalog,
     }
     f = &c->files[n - 1];
     passed_ms = n == 1 ? 0 : later(f->cluster_ms, f[-1].cluster_ms) - f[-1].cluster_ms;
-    if (n == 1 || f->newest_ms <= f[-1].newest_ms + passed_ms + TOLERANCE_MS) {
+    if (n == 1 || f->newest_ms <= f[-1].newest_ms + passed_ms + KL_ARCHIVE_JUMP_MS) {
         return (struct claim){true, false, (int64_t)(f->cluster_ms - (f->newest_ms - to_ms))};
     }
     /* If the cluster has run at a time that was skipped, the clocks were wrong on one side. */
@@ -165,7 +163,7 @@ static const struct kl_archive_chain *find_rival(const struct kl_archive_catalog
         }
         later_ms =
             (int64_t)(r->files[0].cluster_ms - (r->files[0].newest_ms - r->start_ms)) - cluster_ms;
-        if (later_ms > 0 && (uint64_t)later_ms + (calendar_ms - r->start_ms) > TOLERANCE_MS) {
+        if (later_ms > 0 && (uint64_t)later_ms + (calendar_ms - r->start_ms) > KL_ARCHIVE_JUMP_MS) {
             return r;
         }
     }

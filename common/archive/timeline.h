@@ -11,6 +11,9 @@
 /* Groups that end less far apart than this count as ending together. */
 enum { KL_ARCHIVE_LAGGING_MS = 15000 };
 
+/* A larger change of the difference between calendar time and cluster time counts as a jump. */
+enum { KL_ARCHIVE_JUMP_MS = 5000 };
+
 /* Calendar times, both inclusive. */
 struct kl_archive_period {
     uint64_t from_ms, until_ms;

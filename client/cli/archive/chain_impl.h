@@ -68,6 +68,7 @@ struct kl_cli_chain {
     enum kluis_status refusal; /* See kl_cli_chain_refusal(). */
     struct kl_why refusal_why;
     bool has_read, ending;
+    bool flushing;               /* The reader waits for the end of the pending file. */
     bool closed;                 /* No process will read further entries. */
     struct kl_archive_file last; /* The last complete file, which may still be in the spool. */
     uint64_t pending_bytes;      /* The size of the file after it. */

@@ -5,6 +5,7 @@
  */
 #include "client/cli/archive/spool.h"
 #include "client/cli/util/util.h"
+#include "common/archive/timeline.h"
 #include "common/os/os.h"
 
 enum {
@@ -300,6 +301,26 @@ static void note_progress(struct reader *r, const bool ready[KL_GROUPS_MAX])
     }
 }
 
+/* Lets the writer end its file before the calendar time jumps forward. If the clocks turn out to be
+ * wrong, no time in the file with the jump can be restored (common/archive/timeline.h). */
+static void end_file_before_jump(struct kl_cli_chain *c)
+{
+    const struct kl_cli_chain_group *metadata = &c->groups[0];
+    const struct kl_archive_segment *before = &metadata->read.head;
+    const struct timespec until = kl_os_deadline(READ_MS * UINT64_C(1000));
+    struct kl_cli_mark next;
+
+    if (kl_cli_mark_take(
+            kl_bytes_of(metadata->fetch.page->mark.data, metadata->fetch.page->mark.len), &next) &&
+        next.head.until_ms + before->cluster_ms >
+            before->until_ms + next.head.cluster_ms + KL_ARCHIVE_JUMP_MS) {
+        c->flushing = true;
+        while (c->last.newest_ms < before->until_ms && kl_cli_chain_wait(c, &until)) {
+        }
+        c->flushing = false;
+    }
+}
+
 /* The caller holds the lock. Returns false if the chain cannot continue. */
 static bool read_round(struct reader *r, bool is_last)
 {
@@ -324,10 +345,13 @@ static bool read_round(struct reader *r, bool is_last)
         kl_cli_archive_log(c->archiver->cli, KL_CLI_ARCHIVE_NOTE, "the chain ends, because %s",
                            metadata->fetch.page->ended);
         goes_on = false;
-    } else if (keep_pages(r, ready, &why)) {
-        note_progress(r, ready);
     } else {
-        kl_cli_archive_retrying(c->archiver->cli, &r->said_us, &why);
+        end_file_before_jump(c);
+        if (keep_pages(r, ready, &why)) {
+            note_progress(r, ready);
+        } else {
+            kl_cli_archive_retrying(c->archiver->cli, &r->said_us, &why);
+        }
     }
     end_fetch(&metadata->fetch);
     return goes_on;

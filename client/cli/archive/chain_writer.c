@@ -349,7 +349,7 @@ static bool is_due(const struct writer *w, bool is_first)
     if (!has_news(c) || (!c->has_read && !c->state.ended && c->pending_bytes == 0)) {
         return false;
     }
-    if (c->state.ended || c->pending_bytes >= FILE_BYTES) {
+    if (c->state.ended || c->flushing || c->pending_bytes >= FILE_BYTES) {
         return true;
     }
     if (is_first || has_bases(c)) {

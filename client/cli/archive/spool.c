@@ -161,7 +161,8 @@ bool kl_cli_spool_claim(struct kl_cli_chain *c, struct kl_why *why)
 
     (void)mkdir(dir.text, 0700);
     c->dir_fd = open(dir.text, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    if (c->dir_fd >= 0 && flock(c->dir_fd, LOCK_EX | LOCK_NB) == 0) {
+    /* A network file system cannot lock a directory. */
+    if (c->dir_fd >= 0 && (flock(c->dir_fd, LOCK_EX | LOCK_NB) == 0 || errno != EWOULDBLOCK)) {
         return true;
     }
     error = errno;
