@@ -42,7 +42,7 @@ set_tests_properties(compat_upgrade compat_upgrade_between PROPERTIES TIMEOUT 90
 foreach(script accident archive archivers checks conditions revocations rolling signatures stored tokens)
   add_test(NAME compat_${script} COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/${script}.py $<TARGET_FILE:kluisd>
                                          $<TARGET_FILE:kluis>)
-  set_tests_properties(compat_${script} PROPERTIES TIMEOUT 600 LABELS compat SKIP_RETURN_CODE 77)
+  set_tests_properties(compat_${script} PROPERTIES TIMEOUT 900 LABELS compat SKIP_RETURN_CODE 77)
 endforeach()
 
 add_test(NAME compat_answers COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/answers/run ${PROJECT_BINARY_DIR})

@@ -2,6 +2,7 @@
 import json
 import os
 import secrets
+import shutil
 import subprocess
 import sys
 import time
@@ -134,7 +135,11 @@ def keep_without_permission(c):
     """A refused removal does not stop the archiver."""
     c.stop_archiver()
     before = set(c.files())
-    c.kluis("operator rotate")
+    shutil.copy("seal", "old-seal")
+    c.kluisd("--make-seal", "new-seal")
+    Path("proof").write_text(c.kluisd("--operator-token", "seal"))
+    c.kluis("operator reseal --provider file --file new-seal --proof-file proof")
+    shutil.copy("new-seal", "seal")
     c.start_archiver("--keep", "2s", RCLONE_CONFIG="appender.conf")
     c.await_message(f"the expired chain {c.chains()[0]} stays for now")
     c.write("refused")
@@ -178,7 +183,9 @@ def restore_earlier_versions(c):
 def restore_expired_chain(c):
     c.env["RCLONE_S3_VERSION_AT"] = stamp(c.before_removal)
     moment, values = c.early
-    c.check_restore(values, "--to", stamp(moment))
+    c.lose_all_nodes()
+    shutil.copy("old-seal", "seal")
+    c.check_restore(values, "--to", stamp(moment), "--withdrawals", "undo")
 
 
 if __name__ == "__main__":

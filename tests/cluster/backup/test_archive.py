@@ -51,6 +51,18 @@ def wrong_setups_fail_at_once(c):
     assert [name.split("-")[0] for name in os.listdir("archive")] == ["destination"]
 
 
+def what_the_storage_lacks_is_named(c):
+    os.mkdir("limited")
+    for refused, text in ("lsf", "ListBucket"), ("copyto", "PutObject"), ("cat", "GetObject"):
+        Path("limited/rclone").write_text(f'#!/bin/sh\ncase "$*" in *" {refused} "*) exit 1 ;; esac\n'
+                                          f'exec {shutil.which("rclone")} "$@"\n')
+        os.chmod("limited/rclone", 0o700)
+        c.refuses("archive run --to rclone:far:bucket", LOCAL_IO, text, PATH="limited")
+    Path("limited/rclone").write_text('#!/bin/sh\necho "Error: unknown flag: $6" >&2; exit 1\n')
+    c.refuses("archive list --from rclone:far:bucket", LOCAL_IO, "needs rclone 1.60", PATH="limited",
+              RCLONE_S3_VERSION_AT="2026-01-02")
+
+
 def an_outage_delays_neither_writes_nor_shredding(c):
     # A file in the place of the cluster's folder blocks the first base.
     tenant = c.kluis("vault show --name team")["properties"]["tenantId"]
@@ -231,7 +243,8 @@ def main():
         c.create()
         c.create_archiver()
         c.kluis("vault create --name team --location west")
-        for case in (wrong_setups_fail_at_once, an_outage_delays_neither_writes_nor_shredding,
+        for case in (wrong_setups_fail_at_once, what_the_storage_lacks_is_named,
+                     an_outage_delays_neither_writes_nor_shredding,
                      a_damaged_chain_is_not_continued, an_interrupted_upload_and_a_failed_read_leave_no_gap,
                      a_lost_region_needs_a_decision, a_restored_cluster_is_another_cluster,
                      damage_is_named_with_the_last_good_time):
