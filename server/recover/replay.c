@@ -147,6 +147,7 @@ static enum kl_status scan(void *ctx, struct kl_bytes from, struct kl_bytes to, 
 static enum kl_status apply_entry(struct group *g, uint64_t index, struct kl_bytes entry)
 {
     const struct kl_view view = {.ctx = g, .get = get, .scan = scan};
+    struct kl_replay_watch *watch = g->replay->watch;
     struct kl_results results;
     enum kl_status st;
 
@@ -154,6 +155,9 @@ static enum kl_status apply_entry(struct group *g, uint64_t index, struct kl_byt
     kl_batch_clear(&g->batch);
     st = kl_core_apply(index, entry, &view, &g->batch, &results);
     kl_results_done(&results);
+    if (st == KL_OK && watch != NULL && !watch->entry(watch->ctx, &view, entry, &g->batch)) {
+        g->cut = watch->ended = true;
+    }
     if (st == KL_OK) {
         kl_request_ids_expect(&g->ids, &g->batch);
         st = write_batch(g);

@@ -13,6 +13,15 @@ struct kl_replayed_group {
     uint8_t digest[32]; /* As kl_kv_digest() computes it on a node at that index. */
 };
 
+/* Sees an entry and its writes before they change the store. Returns false to end the replay. */
+typedef bool (*kl_replay_watch_fn)(void *ctx, const struct kl_view *before, struct kl_bytes entry,
+                                   const struct kl_batch *writes);
+struct kl_replay_watch {
+    kl_replay_watch_fn entry;
+    void *ctx;
+    bool ended; /* The function has returned false. */
+};
+
 struct kl_replay {
     const struct kl_checked_chain *chain;
     struct kl_archive_run run;
@@ -20,6 +29,7 @@ struct kl_replay {
     struct kl_bytes returns; /* The result of kl_moves_find_returns(), or empty. */
     struct kl_scratch_cluster *into;
     void (*replayed)(const struct kl_replayed_group *group); /* May be NULL. */
+    struct kl_replay_watch *watch;                           /* May be NULL. */
 };
 
 /* Returns KL_BLOB_* if the base is invalid, and KL_UNIMPLEMENTED for entries of a later release. */

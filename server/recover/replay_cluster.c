@@ -53,10 +53,10 @@ void kl_open_archive_done(struct kl_open_archive *archive)
 
 /* ---- the sources of the groups ---- */
 
-/* Checks as much of an earlier chain as is intact. */
-static enum kl_status open_earlier(struct kl_open_archive *archive,
-                                   const struct kl_archive_chain *listed,
-                                   struct kl_checked_chain **out, struct kl_why *why)
+/* Checks as much of a chain as is intact. */
+static enum kl_status open_intact(struct kl_open_archive *archive,
+                                  const struct kl_archive_chain *listed,
+                                  struct kl_checked_chain **out, struct kl_why *why)
 {
     enum kl_status st = kl_open_archive_chain(archive, listed, out, why);
 
@@ -81,7 +81,7 @@ enum kl_status kl_cluster_replay_find(struct kl_cluster_replay *r, uint16_t grou
            (chain->files_n == 0 || chain->active_first[group]) && listed != first &&
            strcmp(listed[-1].cluster, listed->cluster) == 0) {
         const enum kl_status st =
-            (--listed)->usable_n == 0 ? KL_OK : open_earlier(r->archive, listed, &chain, why);
+            (--listed)->usable_n == 0 ? KL_OK : open_intact(r->archive, listed, &chain, why);
 
         if (st != KL_OK) {
             return st;
@@ -196,5 +196,67 @@ enum kl_status kl_cluster_replay_finish(struct kl_cluster_replay *r, struct kl_b
         st = kl_archive_keys_supply(&r->archive->keys, r->into);
     }
     kl_buf_wipe(&returns);
+    return st;
+}
+
+/* ---- the entries after a state ---- */
+
+/* Replays each run of r->chain that goes beyond `state`. A chain has several runs of a group that
+ * got a new base. */
+static enum kl_status watch_chain(struct kl_replay *r, const struct kl_scratch_cluster *state,
+                                  bool metadata, struct kl_why *why)
+{
+    const struct kl_archive_run *runs = (const void *)r->chain->runs.ptr;
+
+    for (size_t i = 0; !r->watch->ended && i < r->chain->runs.len / sizeof *runs; i++) {
+        enum kl_status st;
+
+        r->run = runs[i];
+        if ((r->run.group == 0) != metadata || r->run.base == 0 ||
+            r->run.chunk_bytes != r->run.base_bytes ||
+            r->run.through <= state->groups[r->run.group].head.index) {
+            continue;
+        }
+        st = kl_replay(r, why);
+        if (st == KL_IO || st == KL_NO_SPACE || st == KL_NO_MEMORY) {
+            return st;
+        }
+    }
+    return KL_OK;
+}
+
+/* An earlier chain can overlap the one from which the state was replayed. */
+static bool may_continue(const struct kl_archive_chain *c, const struct kl_archive_chain *chain,
+                         uint64_t time_ms)
+{
+    return c->usable_n != 0 && strcmp(c->cluster, chain->cluster) == 0 &&
+           strcmp(c->seal, chain->seal) == 0 &&
+           (c >= chain || c->files[c->usable_n - 1].newest_ms > time_ms);
+}
+
+enum kl_status kl_watch_later_entries(struct kl_open_archive *archive,
+                                      const struct kl_archive_chain *chain,
+                                      const struct kl_scratch_cluster *state, bool metadata,
+                                      struct kl_replay_watch *watch, struct kl_why *why)
+{
+    struct kl_replay r = {.to_ms = UINT64_MAX, .into = kl_scratch_new(why), .watch = watch};
+    enum kl_status st = r.into == NULL ? KL_IO : KL_OK;
+
+    for (size_t i = 0; st == KL_OK && !watch->ended && i < archive->catalog.n; i++) {
+        const struct kl_archive_chain *listed = &archive->catalog.chains[i];
+        struct kl_checked_chain *checked = NULL;
+
+        if (may_continue(listed, chain, state->groups[0].head.time_ms)) {
+            st = open_intact(archive, listed, &checked, why);
+        }
+        if (st == KL_OK && checked != NULL && checked->files_n != 0) {
+            r.chain = checked;
+            st = watch_chain(&r, state, metadata, why);
+        }
+    }
+    kl_scratch_free(r.into);
+    if (st == KL_OK) {
+        why->text[0] = '\0';
+    }
     return st;
 }

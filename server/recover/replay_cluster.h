@@ -42,4 +42,13 @@ KL_MUST_USE enum kl_status kl_cluster_replay_begin(struct kl_cluster_replay *r, 
 KL_MUST_USE enum kl_status kl_cluster_replay_finish(struct kl_cluster_replay *r,
                                                     struct kl_buf *notes, struct kl_why *why);
 
+/* Shows `watch` what the metadata group, or else every vault group, did after `state`, which was
+ * replayed from `chain`. The chains are read from the oldest on. An entry may be shown twice, or
+ * although `state` has it. Parts that are damaged or need another seal are skipped. */
+KL_MUST_USE enum kl_status kl_watch_later_entries(struct kl_open_archive *archive,
+                                                  const struct kl_archive_chain *chain,
+                                                  const struct kl_scratch_cluster *state,
+                                                  bool metadata, struct kl_replay_watch *watch,
+                                                  struct kl_why *why);
+
 #endif
