@@ -74,9 +74,7 @@ static void add_assignment(struct listing *l, const Kluis__Item__RoleAssignment 
         return; /* The assignment grants nothing, and could not be created. */
     }
     if (l->assignments++ == 0) {
-        add(l,
-            "\nOnce that has succeeded, create the role assignments of that time again. Leave "
-            "out\nany that was removed before the vault was purged:\n",
+        add(l, "\nOnce that has succeeded, create the role assignments of that time again:\n",
             NULL);
     }
     add_name(l, "# ", assignee);

@@ -4,7 +4,6 @@
 #include "common/alloc.h"
 #include "common/names.h"
 #include "common/os/datetime.h"
-#include "server/recover/replay_cluster.h"
 
 #define NEWEST UINT64_MAX
 
@@ -434,6 +433,10 @@ static enum kl_status read_later(struct search *s, struct kl_later_history *late
             later->unread = s->why;
         }
     }
+    /* kl_open_archive_chain() renews a chain's pointers into the archive, so that can move. */
+    later->archive = s->archive;
+    later->chain = s->listed;
+    s->archive = (struct kl_open_archive){};
     return KL_OK;
 }
 
@@ -488,6 +491,7 @@ enum kl_status kl_restore_archive(const struct kl_restore_source *source,
 
 void kl_restored_state_done(struct kl_restored_state *restored)
 {
+    kl_open_archive_done(&restored->later.archive);
     kl_scratch_free(restored->later.state);
     kl_scratch_free(restored->state);
     kl_restore_file_close(restored->file);

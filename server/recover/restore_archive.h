@@ -2,6 +2,7 @@
 #ifndef KL_RECOVER_RESTORE_ARCHIVE_H
 #define KL_RECOVER_RESTORE_ARCHIVE_H
 
+#include "server/recover/replay_cluster.h"
 #include "server/recover/restore_source.h"
 #include "server/recover/scratch_cluster.h"
 
@@ -13,6 +14,9 @@ struct kl_later_history {
     uint64_t until_ms;    /* The calendar time of that state. */
     bool seal_replaced;   /* A later chain has another seal. */
     struct kl_why unread; /* Why the archive goes further than `state`; empty if it does not. */
+    /* The archive and the restored chain, for kl_watch_later_entries(). */
+    struct kl_open_archive archive;
+    const struct kl_archive_chain *chain;
 };
 
 struct kl_restored_state {

@@ -39,6 +39,35 @@ bool kl_withdrawn(struct kl_state_pair *c, const char *format, ...)
     return c->keep;
 }
 
+void kl_compare_unknown(struct kl_state_pair *c, const char *part, const char *vault)
+{
+    if (c->st == KL_OK) {
+        c->unknown_vaults++;
+        (void)printf("the later %s of the vault %s cannot be read\n", part, vault);
+    }
+}
+
+void kl_compare_watch(struct kl_state_pair *c, bool metadata, kl_replay_watch_fn fn)
+{
+    struct kl_later_history *later = &c->restored->later;
+    struct kl_replay_watch watch = {.entry = fn, .ctx = c};
+
+    if (c->st == KL_OK) {
+        (void)kl_compare_ok(c,
+                            kl_watch_later_entries(&later->archive, later->chain,
+                                                   c->restored->state, metadata, &watch, c->why));
+    }
+}
+
+bool kl_compare_has_claim(struct kl_state_pair *c, const struct kl_view *in, const char *name,
+                          struct kl_bytes claim_id)
+{
+    Kluis__Store__ClaimRecord *claim = NULL;
+
+    return kl_compare_found(c, kl_core_claim(in, &c->arena, name, &claim)) &&
+           kl_bytes_eq(kl_pb_view(claim->vault_id), claim_id);
+}
+
 void *kl_compare_pointers(struct kl_state_pair *c, size_t n)
 {
     void *array = kl_arena_array(&c->arena, n, sizeof(void *));

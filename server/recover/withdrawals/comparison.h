@@ -32,10 +32,13 @@ struct kl_state_pair {
     /* The backup revocations of the later state, sorted by name. */
     const Kluis__Item__Revocation **revocations;
     size_t revocations_n;
+    struct kl_buf purged;       /* The vaults that await the comparison with their last state. */
+    struct kl_kv_view released; /* The store of kl_compare_released(); opened at its first use. */
     size_t listed;
-    size_t unknown_vaults; /* The number of vaults whose later state cannot be read. */
+    size_t unknown_vaults; /* It counts the calls of kl_compare_unknown(). */
     struct kl_arena arena; /* It is rewound after each item and each vault. */
     enum kl_status st;
+    struct kl_why *why; /* It may explain st. */
 };
 
 /* Keeps the first failure. Returns true if there has been none. */
@@ -45,6 +48,10 @@ bool kl_compare_found(struct kl_state_pair *c, enum kl_status st);
 /* Lists a withdrawal. Returns true if the caller must apply it. */
 bool kl_withdrawn(struct kl_state_pair *c, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
+/* Reports that a part of a vault, such as its "state", cannot be compared. */
+void kl_compare_unknown(struct kl_state_pair *c, const char *part, const char *vault);
+/* Shows `fn` the later entries of the metadata group or of the vault groups, with `c` as context. */
+void kl_compare_watch(struct kl_state_pair *c, bool metadata, kl_replay_watch_fn fn);
 /* Returns an array of pointers in the arena, or NULL. */
 void *kl_compare_pointers(struct kl_state_pair *c, size_t n);
 
@@ -83,6 +90,14 @@ enum kl_vault_fate { KL_VAULT_EXISTS, KL_VAULT_PURGED, KL_VAULT_UNKNOWN };
  * valid until the next call. */
 enum kl_vault_fate kl_compare_find_vault(struct kl_state_pair *c, const char *name,
                                          struct kl_bytes claim_id, struct kl_owner_state *out);
+
+/* Returns a view of the records that purges removed from the metadata group, for the vaults of the
+ * restored state: their role assignments and, once a purge is complete, the claim. The first call
+ * replays the archive. The view is valid only if c->st is KL_OK. */
+struct kl_view kl_compare_released(struct kl_state_pair *c);
+/* Returns true if a view of the metadata group has this claim. */
+bool kl_compare_has_claim(struct kl_state_pair *c, const struct kl_view *in, const char *name,
+                          struct kl_bytes claim_id);
 
 /* ---- the parts, in the order in which they must run: a list needs the names of principals, groups
  * and roles, which the later parts delete ---- */

@@ -51,39 +51,18 @@ static bool visit_assignment(void *arg, const void *value, const Kluis__Store__I
 }
 
 /* An assignment that was removed and made again has another id. */
-static bool is_still_assigned(struct kl_state_pair *c, const struct kl_item_pair *item)
+static bool has_assignment(struct kl_state_pair *c, const struct kl_view *in,
+                           const Kluis__Item__RoleAssignment *a)
 {
-    struct search s = {item->then.value, is_same(item->then.value, item->later.value)};
+    struct search s = {a, false};
 
-    if (!s.found) {
-        (void)kl_compare_ok(c, kl_assignments(&c->metadata.later.view, s.wanted->principal_id,
-                                              visit_assignment, &s));
-    }
-    return s.found;
+    return kl_compare_ok(c, kl_assignments(in, a->principal_id, visit_assignment, &s)) && s.found;
 }
 
-/* Returns true if the purge of its vault explains why the later state lacks an assignment. */
-static bool went_with_vault(struct kl_state_pair *c, const Kluis__Item__RoleAssignment *a,
-                            const struct kl_realm *scope)
+static bool is_still_assigned(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
-    const struct kl_view *later = &c->metadata.later.view;
-    struct kl_grant grant = {.at = *scope};
-    Kluis__Store__ClaimRecord *claim = NULL;
-    struct kl_owner_state vault;
-
-    if (scope->depth < KL_AT_VAULT ||
-        !kl_compare_found(c,
-                          kl_core_claim(&c->metadata.then.view, &c->arena, scope->vault, &claim)) ||
-        kl_compare_find_vault(c, scope->vault, kl_pb_view(claim->vault_id), &vault) !=
-            KL_VAULT_PURGED) {
-        return false;
-    }
-    return kl_compare_ok(c, kl_assigned_grant(later, a->role_id, &grant)) &&
-           kl_grant_reach(&grant) != 0 &&
-           (kl_compare_item(c, &c->metadata, KL_ITEM_PRINCIPAL, a->principal_id).later.value !=
-                NULL ||
-            kl_compare_item(c, &c->metadata, KL_ITEM_PRINCIPAL_GROUP, a->principal_id)
-                    .later.value != NULL);
+    return is_same(item->then.value, item->later.value) ||
+           has_assignment(c, &c->metadata.later.view, item->then.value);
 }
 
 static const char *role_name(struct kl_state_pair *c, const char *id)
@@ -93,6 +72,61 @@ static const char *role_name(struct kl_state_pair *c, const char *id)
         kl_compare_item(c, &c->metadata, KL_ITEM_ROLE, id).then.value;
 
     return built_in != NULL ? built_in->name : custom != NULL ? custom->name : id;
+}
+
+/* Returns true if the later state has the assignment's holder, and its role still grants access. */
+static bool could_be_assigned(struct kl_state_pair *c, const Kluis__Item__RoleAssignment *a,
+                              const struct kl_realm *scope)
+{
+    struct kl_grant grant = {.at = *scope};
+
+    return kl_compare_ok(c, kl_assigned_grant(&c->metadata.later.view, a->role_id, &grant)) &&
+           kl_grant_reach(&grant) != 0 &&
+           (kl_compare_item(c, &c->metadata, KL_ITEM_PRINCIPAL, a->principal_id).later.value !=
+                NULL ||
+            kl_compare_item(c, &c->metadata, KL_ITEM_PRINCIPAL_GROUP, a->principal_id)
+                    .later.value != NULL);
+}
+
+/* Returns true if an assignment at a purged vault was removed before the purge. */
+static bool ended_before_purge(struct kl_state_pair *c, const struct kl_item_pair *item,
+                               const Kluis__Store__ClaimRecord *claim)
+{
+    const Kluis__Item__RoleAssignment *a = item->then.value;
+    const struct kl_bytes id = kl_pb_view(claim->vault_id);
+    const struct kl_view released = kl_compare_released(c);
+    struct kl_why part;
+
+    if (c->st != KL_OK || has_assignment(c, &released, a)) {
+        return false;
+    }
+    /* Once the name is free, the later assignments at it are those of another vault. */
+    if (kl_compare_has_claim(c, &released, claim->name, id)) {
+        return true;
+    }
+    if (kl_compare_has_claim(c, &c->metadata.later.view, claim->name, id)) {
+        return !is_still_assigned(c, item);
+    }
+    (void)kl_explain(&part, "state of an assignment (%s for %s)", role_name(c, a->role_id),
+                     kl_compare_holder(c, a->principal_id));
+    kl_compare_unknown(c, part.text, claim->name);
+    return false;
+}
+
+static bool is_removed(struct kl_state_pair *c, const struct kl_item_pair *item,
+                       const struct kl_realm *scope)
+{
+    Kluis__Store__ClaimRecord *claim = NULL;
+    struct kl_owner_state vault;
+
+    if (scope->depth < KL_AT_VAULT ||
+        !kl_compare_found(c,
+                          kl_core_claim(&c->metadata.then.view, &c->arena, scope->vault, &claim)) ||
+        kl_compare_find_vault(c, scope->vault, kl_pb_view(claim->vault_id), &vault) !=
+            KL_VAULT_PURGED) {
+        return !is_still_assigned(c, item);
+    }
+    return !could_be_assigned(c, item->then.value, scope) || ended_before_purge(c, item, claim);
 }
 
 static void compare_assignment(struct kl_state_pair *c, const struct kl_item_pair *item)
@@ -111,7 +145,7 @@ static void compare_assignment(struct kl_state_pair *c, const struct kl_item_pai
         note_id(c, a->principal_id);
         note_id(c, a->role_id);
     }
-    if (!is_still_assigned(c, item) && !went_with_vault(c, a, &scope) &&
+    if (is_removed(c, item, &scope) &&
         kl_withdrawn(c, "%s: role %s at %s removed", kl_compare_holder(c, a->principal_id),
                      role_name(c, a->role_id), a->scope)) {
         kl_correct_item(c, item, NULL);

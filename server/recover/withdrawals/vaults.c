@@ -178,29 +178,119 @@ enum kl_vault_fate kl_compare_find_vault(struct kl_state_pair *c, const char *na
     return find_in_group(c, claim->group, name, claim_id, out);
 }
 
+static void compare_states(struct kl_state_pair *c, const struct kl_owner_pair *owner)
+{
+    compare_record(c, owner);
+    kl_compare_items(c, owner, KL_ITEM_POLICY, compare_policy);
+    if (c->vault == NULL) { /* The backup of a vault has no webhooks. */
+        kl_compare_items(c, owner, KL_ITEM_WEBHOOK, compare_webhook);
+    }
+    kl_compare_certificates(c, owner);
+}
+
+/* ---- vaults that were purged later ---- */
+
+/* An element of kl_state_pair.purged. */
+struct purged {
+    struct kl_key outbox; /* The purge writes this key, which has the claim id. */
+    char name[KL_VAULT_NAME_MAX + 1];
+    uint16_t group; /* Its group in the restored state. */
+};
+
+static void await_purge(struct kl_state_pair *c, const struct kl_owner_pair *owner)
+{
+    struct purged p = {.outbox = kl_key_outbox(kl_vault_claim_id(owner->then.vault)),
+                       .group = owner->group};
+
+    (void)snprintf(p.name, sizeof p.name, "%s", owner->then.vault->name);
+    (void)kl_compare_ok(c, kl_buf_put(&c->purged, &p, sizeof p));
+}
+
+static bool read_vault(struct kl_state_pair *c, const char *name, struct kl_owner_state *in)
+{
+    if (!kl_compare_found(c, kl_core_vault(&in->view, &c->arena, name, KL_WANT_ANY, &in->vault))) {
+        return false;
+    }
+    in->id = kl_pb_view(in->vault->vault_id);
+    return true;
+}
+
+/* Returns false if `before` lacks the vault, because the entry only discards a fenced copy. */
+static bool compare_last_state(struct kl_state_pair *c, const struct purged *p,
+                               const struct kl_view *before)
+{
+    const struct kl_arena_mark mark = kl_arena_mark(&c->arena);
+    struct kl_owner_pair owner = {.group = p->group, .later.view = *before};
+    const bool found =
+        kl_compare_ok(c, kl_scratch_view(c->restored->state, p->group, &owner.then.view)) &&
+        read_vault(c, p->name, &owner.then) && read_vault(c, p->name, &owner.later) &&
+        kl_bytes_eq(kl_vault_claim_id(owner.then.vault), kl_vault_claim_id(owner.later.vault));
+
+    if (found) {
+        compare_states(c, &owner);
+    }
+    kl_arena_rewind(&c->arena, mark);
+    return found;
+}
+
+static void take_outbox(struct kl_state_pair *c, struct kl_bytes key, const struct kl_view *before)
+{
+    struct purged *all = (void *)c->purged.ptr;
+    const size_t n = c->purged.len / sizeof *all;
+
+    for (size_t i = 0; i < n; i++) {
+        if (kl_bytes_eq(key, kl_key_bytes(&all[i].outbox)) &&
+            compare_last_state(c, &all[i], before)) {
+            all[i] = all[n - 1];
+            c->purged.len -= sizeof *all;
+            return;
+        }
+    }
+}
+
+/* The writes show a purge whichever command made it. */
+static bool watch_purges(void *arg, const struct kl_view *before, struct kl_bytes,
+                         const struct kl_batch *writes)
+{
+    struct kl_state_pair *c = arg;
+    struct kl_bytes key, value;
+    enum kl_batch_op op;
+
+    for (size_t at = 0; kl_batch_next(writes, &at, &op, &key, &value);) {
+        if (op == KL_BATCH_PUT && key.ptr[0] == 'x') {
+            take_outbox(c, key, before);
+        }
+    }
+    return c->st == KL_OK && c->purged.len != 0;
+}
+
+static void compare_purged(struct kl_state_pair *c)
+{
+    const struct purged *left = (const void *)c->purged.ptr;
+
+    if (c->purged.len != 0) {
+        kl_compare_watch(c, false, watch_purges);
+    }
+    for (size_t i = 0; i < c->purged.len / sizeof *left; i++) {
+        kl_compare_unknown(c, "state", left[i].name);
+    }
+}
+
+/* ---- all vaults ---- */
+
 static void compare_vault(struct kl_state_pair *c, struct kl_owner_pair *owner)
 {
     const Kluis__Store__VaultRecord *vault = owner->then.vault;
 
     switch (kl_compare_find_vault(c, vault->name, kl_vault_claim_id(vault), &owner->later)) {
     case KL_VAULT_EXISTS:
-        compare_record(c, owner);
-        kl_compare_items(c, owner, KL_ITEM_POLICY, compare_policy);
-        if (c->vault == NULL) { /* The backup of a vault has no webhooks. */
-            kl_compare_items(c, owner, KL_ITEM_WEBHOOK, compare_webhook);
-        }
-        kl_compare_certificates(c, owner);
+        compare_states(c, owner);
         break;
     case KL_VAULT_PURGED:
-        (void)fprintf(stderr,
-                      "kluisd restore: warning: the vault %s was purged later, so any earlier "
-                      "changes to its access policies, firewall and revoked certificates are "
-                      "unknown; check them after the restore\n",
-                      vault->name);
+        await_purge(c, owner);
         break;
     case KL_VAULT_UNKNOWN:
-        c->unknown_vaults++;
-        (void)printf("the later state of the vault %s cannot be read\n", vault->name);
+        kl_compare_unknown(c, "state", vault->name);
         break;
     }
     kl_compare_revoked_objects(c, owner);
@@ -217,11 +307,10 @@ static bool visit_vault(void *arg, const Kluis__Store__VaultRecord *vault)
     const struct scan *s = arg;
     struct kl_state_pair *c = s->c;
     const struct kl_arena_mark mark = kl_arena_mark(&c->arena);
-    struct kl_owner_pair owner = {s->group, {s->view, kl_pb_view(vault->vault_id), NULL}, {}};
+    struct kl_owner_pair owner = {.group = s->group, .then.view = s->view};
 
     if ((c->vault == NULL || strcasecmp(c->vault, vault->name) == 0) &&
-        kl_compare_ok(
-            c, kl_core_vault(&s->view, &c->arena, vault->name, KL_WANT_ANY, &owner.then.vault))) {
+        read_vault(c, vault->name, &owner.then)) {
         compare_vault(c, &owner);
     }
     kl_arena_rewind(&c->arena, mark);
@@ -239,4 +328,5 @@ void kl_compare_vaults(struct kl_state_pair *c)
             (void)kl_compare_ok(c, kl_core_vaults(&s.view, KL_WANT_DELETED, "", visit_vault, &s));
         }
     }
+    compare_purged(c);
 }

@@ -173,6 +173,8 @@ enum kl_status kl_withdrawals_decide(const struct kl_restore_source *source,
         .keep = choice != NULL && strcmp(choice, "keep") == 0,
         .vault = source->vault,
         .ids = KL_BUF(KL_BATCH_MAX),
+        .purged = KL_BUF(SIZE_MAX),
+        .why = why,
         .metadata = {.then.id = kl_metadata_id(), .later.id = kl_metadata_id()}};
     struct kl_why refusal = {""};
     Kluis__Archive__Settings *settings;
@@ -194,6 +196,8 @@ enum kl_status kl_withdrawals_decide(const struct kl_restore_source *source,
         save_settings(&c, choice, settings);
     }
     kl_buf_wipe(&c.ids);
+    kl_buf_wipe(&c.purged);
+    kl_kv_close(c.released.kv);
     kl_arena_done(&c.arena);
     if (c.st != KL_OK || refusal.text[0] == '\0') {
         return c.st;

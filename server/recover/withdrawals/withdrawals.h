@@ -5,8 +5,9 @@
  * one. No choice is always right, because an intruder may be the one who removed the access. "keep"
  * reduces the restored state to the access that both states give, and "undo" leaves it as it was.
  *
- * Only the two states are compared. Changes in a vault that was purged afterwards are therefore
- * unknown, and the restore names each such vault.
+ * The newest state lacks a vault that was purged meanwhile, so a second replay finds the vault's last
+ * state and the role assignments that the purge removed. If the archive lacks the purge, the vault's
+ * withdrawals are unknown, and the operator must choose too.
  */
 #ifndef KL_RECOVER_WITHDRAWALS_H
 #define KL_RECOVER_WITHDRAWALS_H
