@@ -110,7 +110,7 @@ foreach(script
     backup/archive backup/archive_moves backup/later_recovery
     backup/backup_status backup/last_copy backup/lost_reseal backup/names backup/rebuild backup/restores
     backup/rollback backup/rollback_model backup/withdrawals
-    backup/extract_vault
+    backup/extract_vault backup/purged_vaults
     certificates/ca_change certificates/certificate_chains certificates/revocation certificates/revocation_model
     client/agent client/forwarding client/libcurl client/routing
     events/webhooks

@@ -122,6 +122,30 @@ def vault_returns_with_its_assignments(c, leaver):
         c.purge("billing")
 
 
+def withdrawals_before_the_purge_are_kept(c):
+    scope = c.kluis("vault create --name shop")["id"]
+    c.kluis("secret set --vault-name shop --name db --value x")
+    stays, leaves = (c.kluis(f"principal create --name {name}")["id"] for name in ("stays", "leaves"))
+    for who in stays, leaves:
+        c.kluis(f"vault set-policy --name shop --object-id {who} --secret-permissions get")
+        c.kluis(f"role assignment create --assignee {who} --scope {scope} --role Reader")
+    before = c.moment()
+    c.kluis(f"vault delete-policy --name shop --object-id {leaves}")
+    c.kluis(f"role assignment delete --assignee {leaves} --scope {scope} --role Reader")
+    after = c.moment()
+    c.purge("shop")
+    until("the purge to remove the assignment", lambda: stays not in str(c.assignments()))
+    c.flush()
+
+    done = c.extract("--name", "shop", "--to", before, file="shop.vault")
+    assert done.returncode == REFUSED and done.stdout.count(" removed\n") == 2 and "stays" not in done.stdout, done
+    done = c.extract("--name", "shop", "--to", after, file="shop.vault")
+    assert done.returncode == 0 and stays in done.stdout and not done.stderr, done
+    c.follow(c.extract("--name", "shop", "--to", before, "--withdrawals", "keep", "--force", file="shop.vault"))
+    for access in str(c.kluis("vault show --name shop")), str(c.assignments()):
+        assert stays in access and leaves not in access, access
+
+
 def mistakes_change_nothing(c, start):
     Path("out.vault").write_text("mine")
     c.refuses(REFUSED, "--force", "--name", "other")
@@ -172,6 +196,7 @@ with Extracting(*sys.argv[1:]) as cluster:
     started = cluster.moment()
     cluster.kluis("vault create --name other")
     vault_returns_with_its_assignments(cluster, fill(cluster))
+    withdrawals_before_the_purge_are_kept(cluster)
     mistakes_change_nothing(cluster, started)
     assert cluster.extract("--name", "other", seal=("--config", "n1.conf"), file="other.vault").returncode == 0
     vault_returns_after_a_reseal(cluster)
