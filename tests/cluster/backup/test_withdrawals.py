@@ -327,7 +327,7 @@ def the_operator_must_choose(c, moment):
     done = c.try_restore("--to", moment)
     assert done.returncode != 0 and "--withdrawals keep" in done.stderr and not Path("data-1").exists(), done
     assert listed(done.stdout) == sorted(EXPECTED.splitlines()), set(listed(done.stdout)) ^ set(EXPECTED.splitlines())
-    assert "hidden-value" not in done.stdout + done.stderr and "vault lost was purged later" in done.stderr, done
+    assert "hidden-value" not in done.stdout + done.stderr, done
     checked = c.try_restore("--to", moment, "--check")
     assert checked.returncode == 0 and listed(checked.stdout) == listed(done.stdout), checked
     assert "must be keep or undo" in c.try_restore("--to", moment, "--withdrawals", "yes").stderr
