@@ -444,6 +444,7 @@ static enum kl_status restore(struct search *s, const struct kl_config *config,
                               struct kl_restored_state *out)
 {
     enum kl_status st;
+    bool is_newest;
 
     if (s->source->to != NULL && !kl_datetime_parse_ms(s->source->to, &s->to_ms)) {
         (void)kl_explain(&s->why,
@@ -470,8 +471,10 @@ static enum kl_status restore(struct search *s, const struct kl_config *config,
     if (st != KL_OK) {
         return chain_failed(s, st, 0);
     }
+    is_newest =
+        s->to_ms == NEWEST && s->listed == kl_archive_newest(&s->archive.catalog, s->cluster);
     st = replay_chosen(s);
-    return st == KL_OK && s->to_ms != NEWEST ? read_later(s, &out->later) : st;
+    return st == KL_OK && !is_newest ? read_later(s, &out->later) : st;
 }
 
 enum kl_status kl_restore_archive(const struct kl_restore_source *source,

@@ -22,7 +22,7 @@ struct kl_later_history {
 struct kl_restored_state {
     struct kl_restore_file *file; /* It holds the seal. kl_scratch_save() makes it yield `state`. */
     struct kl_scratch_cluster *state;
-    struct kl_later_history later; /* Zeroed unless --to was given. */
+    struct kl_later_history later; /* Zeroed if the newest state was asked for. */
 };
 
 /* Prints what it finds, replays the archive, and prints the time that it has reached. Returns

@@ -219,6 +219,8 @@ def damage_is_named_with_the_last_good_time(c):
             damage()
             last = c.restore_fails(says=[f"{newer['folder']}/{file.name[:8]}", text])
             assert re.sub("[-:]", "", last) in first.name if file == second else last == older["until"], (text, last)
+            done = c.try_restore("--check", "--cluster", older["folder"])
+            assert f"reached {older['until']}" in done.stdout and "--withdrawals" in done.stdout, done
             assert f"reached {last}" in c.try_restore("--check", "--to", last).stdout
             if text == "is missing":
                 assert "damaged" in c.refuses("archive list --from copy", INVALID, text).stdout
