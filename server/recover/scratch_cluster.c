@@ -353,7 +353,7 @@ enum kl_status kl_scratch_save(struct kl_scratch_cluster *c, struct kl_restore_f
     enum kl_status st = w.out == NULL ? KL_IO : replace_header(c, file);
 
     w.ring = kl_restore_file_keyring(file);
-    for (size_t id = KL_GROUPS_MAX; st == KL_OK && id-- > 0;) {
+    for (int id = KL_GROUPS_MAX - 1; st == KL_OK && id >= 0; id--) {
         st = c->groups[id].present ? write_group(&w, c, (uint16_t)id) : KL_OK;
     }
     kl_archive_free(w.archive);
