@@ -398,6 +398,21 @@ static enum kl_status point_claim(const struct dossier *d, const struct kl_copy 
     return st;
 }
 
+/* Names a claimed vault of which no group has a copy, or a record of its purge. */
+static enum kl_status note_if_missing(const struct dossier *d)
+{
+    for (const struct kl_copy *f = d->facts; f != d->end; f++) {
+        if (f->kind == KL_COPY_PURGED || f->kind == KL_COPY_FENCED) {
+            return KL_OK;
+        }
+    }
+    return d->claim == NULL
+               ? KL_OK
+               : kl_buf_printf(d->out,
+                               "the vault %s is left out, because group %u lacks it by then\n",
+                               d->claim->vault, (unsigned)d->claim->owner);
+}
+
 static enum kl_status settle_name(const struct dossier *d)
 {
     const struct kl_copy *owner = NULL;
@@ -409,7 +424,10 @@ static enum kl_status settle_name(const struct dossier *d)
     for (struct kl_copy *f = d->facts; st == KL_OK && f != d->end; f++) {
         st = is_served(f) && f != owner ? fence(d, f, same_vault(f, owner)) : KL_OK;
     }
-    return st == KL_OK && owner != NULL ? point_claim(d, owner) : st;
+    if (st != KL_OK) {
+        return st;
+    }
+    return owner != NULL ? point_claim(d, owner) : note_if_missing(d);
 }
 
 /* ---- the metadata group's record of the moves ---- */

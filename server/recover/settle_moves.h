@@ -24,7 +24,7 @@ bool kl_moves_return_to(struct kl_bytes returns, uint16_t group);
 /* Copies a log entry of such a source to *out, so that it takes those vaults back. */
 KL_MUST_USE enum kl_status kl_moves_keep_at_source(struct kl_bytes returns, uint16_t group,
                                                    struct kl_bytes entry, struct kl_buf *out);
-/* Ends the moves. Appends a line to *notes for each vault that has returned or was fenced. */
+/* Ends the moves. Appends a line to *notes for each vault that has returned, was fenced or is missing. */
 KL_MUST_USE enum kl_status kl_moves_settle(struct kl_scratch_cluster *cluster,
                                            struct kl_bytes returns, struct kl_buf *notes);
 

@@ -150,6 +150,8 @@ def main():
         assert f"group {NEW} is not in the archive" in restore_without(c, NEW, 0, *to_late)
         c.check("late", "east")
         until("a new shard", lambda: len(c.kluis("region list")[0]["groups"]) == 3)
+        assert "the vault team is left out" in restore_without(c, SOURCE, 0, "--to", stamp(early))
+        assert not c.kluis("vault list")
 
 
 if __name__ == "__main__":
