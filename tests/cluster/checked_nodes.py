@@ -1,4 +1,5 @@
 """Runs three nodes without privileges, each with files and an HSM of its own, for the tests of their self-checks."""
+import contextlib
 import http.client
 import json
 import os
@@ -125,9 +126,12 @@ pkcs11_pin_file = n{n}/pin
         if not Path("tokens").exists():
             self.new_hsm(n)
             shutil.copytree(f"n{n}/tokens", "tokens")
-        shutil.rmtree(f"n{n}/tokens", ignore_errors=True)
-        shutil.copytree("tokens", f"n{n}/tokens")
-        hand_over(f"n{n}/tokens")
+        # A running node can create lock files in its folder, so the folders are exchanged as a whole.
+        spare = tempfile.mkdtemp(dir=".")
+        hand_over(shutil.copytree("tokens", f"{spare}/new"))
+        with contextlib.suppress(FileNotFoundError):
+            os.rename(f"n{n}/tokens", f"{spare}/old")
+        os.rename(f"{spare}/new", f"n{n}/tokens")
 
     def start(self, n):
         if not Path(f"n{n}.log").exists():

@@ -164,7 +164,14 @@ class Validity:
         self.cluster.kluis("certificate create --vault-name pki --name web --policy", json.dumps(policy))
         self.cluster.kluis("certificate download --vault-name pki --name web --file web.crt")
         url = urllib.parse.urlsplit(re.search(r"URI:(\S+)", openssl("x509 -noout -text -in web.crt").decode())[1])
-        status, crl = self.request(n, url.hostname.removesuffix(f".{DOMAIN}"), url.path)
-        assert status == 200, crl
-        Path("root.crl").write_bytes(crl)
-        run(*"openssl verify -crl_check -CAfile root.crt -CRLfile root.crl web.crt".split())
+        verify = "openssl verify -crl_check -CAfile root.crt -CRLfile root.crl web.crt".split()
+
+        def has_present_list():
+            """The scheduler replaces a list that was signed while the clocks were ahead."""
+            status, crl = self.request(n, url.hostname.removesuffix(f".{DOMAIN}"), url.path)
+            assert status == 200, crl
+            Path("root.crl").write_bytes(crl)
+            return "CRL is not yet valid" not in subprocess.run(verify, capture_output=True, text=True).stderr
+
+        until("a revocation list that is not from the future", has_present_list)
+        run(*verify)
