@@ -149,6 +149,8 @@ class Model:
     @contextlib.contextmanager
     def wrong_clocks(self):
         with self.period("interrupted", "delayed", "mislabelled"):
+            # An archiver that reads earlier entries only after the jump gives them wrong times too.
+            self.periods["interrupted"][-1][0] = min(time.time(), seconds(self.c.rows()[-1]["until"]))
             self.c.set_clock_error(self.random.choice((-HOUR, HOUR)))
             yield
             time.sleep(5)
