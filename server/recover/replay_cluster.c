@@ -91,6 +91,12 @@ enum kl_status kl_cluster_replay_find(struct kl_cluster_replay *r, uint16_t grou
         r->groups[group].chain = chain;
         r->groups[group].run = *run;
     }
+    /* An earlier chain ended before this one started, whatever its clocks showed. */
+    if (run != NULL && chain != r->chain &&
+        kl_archive_set_back(&r->archive->catalog, chain->listed) != NULL &&
+        run->until_ms > r->chain->listed->start_ms) {
+        r->groups[group].run.until_ms = r->chain->listed->start_ms;
+    }
     return KL_OK;
 }
 
