@@ -693,7 +693,7 @@ tests:
       - series: kluis_archive_destination_silent_seconds{job="kluis", instance="n1", group="0", archiver="b2", principal="trial", destination="/tmp/scratch"}
         values: 1x20
       - series: kluis_archive_destination_broken{job="kluis", instance="n1", group="0", archiver="a1", principal="archiver", destination="/srv/archive"}
-        values: 0+0x4 1x9 0+0x5
+        values: 0+0x4 1x9 0+0x60
       - series: kluis_archive_destination_broken{job="kluis", instance="n1", group="0", archiver="b2", principal="trial", destination="/tmp/scratch"}
         values: 0+0x20
       - series: kluis_archive_lag_seconds{job="kluis", instance="n2", group="1"}
@@ -725,6 +725,7 @@ tests:
               description: The destination is empty, replaced, not mounted or damaged. kluis cluster check gives the reason.
               runbook_url: /usr/share/doc/kluis/deploy/docs/troubleshooting.md#kluisarchivebroken
       - {alertname: KluisArchiveBroken, eval_time: 16m, exp_alerts: []}
+      - {alertname: KluisArchiveBroken, eval_time: 70m, exp_alerts: []}
 
   # An archive replaces the cluster backup, but not while it is behind, is abandoned or lacks a group.
   - interval: 1m
