@@ -98,10 +98,11 @@ def authorities():
     blob = must("POST", "/certificates/top/backup")
     must("DELETE", "/certificates/top")
     must("DELETE", "/deletedcertificates/top")
-    # The CA has never had a list, so nothing shows that this vault is its original.
-    refused("may lack revocations", "POST", "/certificates/restore", blob)
-    Path("top.blob").write_bytes(base64.urlsafe_b64decode(blob["value"] + "=="))
-    kluis("certificate restore --vault-name team --file top.blob --with-access")
+    # Unless the scheduler has signed the CA's first list by now, nothing shows that this vault is its original.
+    if not (answer := ask("team.vault", "POST", "/certificates/restore", blob)).ok:
+        assert "may lack revocations" in answer.text, answer.text
+        Path("top.blob").write_bytes(base64.urlsafe_b64decode(blob["value"] + "=="))
+        kluis("certificate restore --vault-name team --file top.blob --with-access")
     refused("certificate", "PATCH", "/keys/top/", {"key_ops": ["sign"]})
     versions = must("GET", "/keys/top/versions")["value"]
     assert len(versions) == 2
