@@ -20,6 +20,8 @@ struct kl_replay_watch {
     kl_replay_watch_fn entry;
     void *ctx;
     bool ended; /* The function has returned false. */
+    /* kl_watch_later_entries() marks in this array each group of which it finds a later part. */
+    bool *continued;
 };
 
 struct kl_replay {

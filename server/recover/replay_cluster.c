@@ -218,9 +218,12 @@ static enum kl_status watch_chain(struct kl_replay *r, const struct kl_scratch_c
         enum kl_status st;
 
         r->run = runs[i];
+        if (r->run.through <= state->groups[r->run.group].head.index) {
+            continue;
+        }
+        r->watch->continued[r->run.group] = true;
         if ((r->run.group == 0) != metadata || r->run.base == 0 ||
-            r->run.chunk_bytes != r->run.base_bytes ||
-            r->run.through <= state->groups[r->run.group].head.index) {
+            r->run.chunk_bytes != r->run.base_bytes) {
             continue;
         }
         st = kl_replay(r, why);

@@ -50,7 +50,7 @@ void kl_compare_unknown(struct kl_state_pair *c, const char *part, const char *v
 void kl_compare_watch(struct kl_state_pair *c, bool metadata, kl_replay_watch_fn fn)
 {
     struct kl_later_history *later = &c->restored->later;
-    struct kl_replay_watch watch = {.entry = fn, .ctx = c};
+    struct kl_replay_watch watch = {.entry = fn, .ctx = c, .continued = c->continued};
 
     if (c->st == KL_OK) {
         (void)kl_compare_ok(c,

@@ -34,6 +34,7 @@ struct kl_state_pair {
     size_t revocations_n;
     struct kl_buf purged;       /* The vaults that await the comparison with their last state. */
     struct kl_kv_view released; /* The store of kl_compare_released(); opened at its first use. */
+    bool continued[KL_GROUPS_MAX]; /* The groups of which kl_compare_watch() found a later part. */
     size_t listed;
     size_t unknown_vaults; /* It counts the calls of kl_compare_unknown(). */
     struct kl_arena arena; /* It is rewound after each item and each vault. */

@@ -264,6 +264,16 @@ static bool watch_purges(void *arg, const struct kl_view *before, struct kl_byte
     return c->st == KL_OK && c->purged.len != 0;
 }
 
+/* Returns true if a group was given up, and the restore already has its last archived state. The
+ * operator has accepted the loss of the rest with --newest-per-group. */
+static bool ended_with_region(const struct kl_state_pair *c, uint16_t group)
+{
+    const struct kl_scratch_group *restored = c->restored->state->groups;
+
+    return !c->restored->later.state->groups[group].active && !c->continued[group] &&
+           restored[group].head.time_ms < restored[0].head.time_ms;
+}
+
 static void compare_purged(struct kl_state_pair *c)
 {
     const struct purged *left = (const void *)c->purged.ptr;
@@ -272,7 +282,9 @@ static void compare_purged(struct kl_state_pair *c)
         kl_compare_watch(c, false, watch_purges);
     }
     for (size_t i = 0; i < c->purged.len / sizeof *left; i++) {
-        kl_compare_unknown(c, "state", left[i].name);
+        if (!ended_with_region(c, left[i].group)) {
+            kl_compare_unknown(c, "state", left[i].name);
+        }
     }
 }
 
