@@ -14,6 +14,9 @@ enum { KL_ARCHIVE_LAGGING_MS = 15000 };
 /* A larger change of the difference between calendar time and cluster time counts as a jump. */
 enum { KL_ARCHIVE_JUMP_MS = 5000 };
 
+/* The largest difference that a command accepts between its own clock and the cluster's. */
+enum { KL_ARCHIVE_CLOCKS_AGREE_MS = 300000 };
+
 /* Calendar times, both inclusive. */
 struct kl_archive_period {
     uint64_t from_ms, until_ms;

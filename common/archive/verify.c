@@ -69,3 +69,19 @@ enum kl_archive_file_state kl_archive_verify_file(const char *destination, const
     }
     return state;
 }
+
+struct kl_archive_expected kl_archive_expected_at(const struct kl_archive_chain *chain, size_t at)
+{
+    return at == 0 ? kl_archive_expected_base(&chain->files[0])
+                   : kl_archive_expected_file(&chain->files[at - 1]);
+}
+
+enum kl_archive_file_state kl_archive_verify_listed(const char *destination,
+                                                    const struct kl_archive_chain *chain, size_t at,
+                                                    struct kl_why *why)
+{
+    const struct kl_archive_expected file = kl_archive_expected_at(chain, at);
+
+    return file.sum == 0 ? KL_FILE_UNCHECKED
+                         : kl_archive_verify_file(destination, chain->folder.text, &file, why);
+}

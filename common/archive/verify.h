@@ -29,5 +29,11 @@ enum kl_archive_file_state kl_archive_look_for(const char *destination, const ch
 enum kl_archive_file_state kl_archive_verify_file(const char *destination, const char *folder,
                                                   const struct kl_archive_expected *file,
                                                   struct kl_why *why);
+/* Describes file number `at` of a chain that has files, where 0 is the base. */
+struct kl_archive_expected kl_archive_expected_at(const struct kl_archive_chain *chain, size_t at);
+/* Reads that file, unless it has no checksum. The listing has already shown its size. */
+enum kl_archive_file_state kl_archive_verify_listed(const char *destination,
+                                                    const struct kl_archive_chain *chain, size_t at,
+                                                    struct kl_why *why);
 
 #endif

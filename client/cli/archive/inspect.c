@@ -15,7 +15,6 @@ enum {
     FAILING_S = 15,
     READ_BACK_S = 12 * 3600,
     READ_BYTES_PER_US = 32, /* The rate at which files are read back. */
-    CLOCKS_AGREE_MS = 300000,
     DAMAGED_MAX = 16,
 };
 
@@ -52,15 +51,12 @@ static enum kl_archive_file_state read_file(const struct inspector *in,
                                             const struct kl_archive_chain *c, size_t at,
                                             struct kl_why *why)
 {
-    const struct kl_archive_expected file = at == 0 ? kl_archive_expected_base(&c->files[0])
-                                                    : kl_archive_expected_file(&c->files[at - 1]);
+    const uint64_t bytes = kl_archive_expected_at(c, at).bytes;
     const enum kl_archive_file_state state =
-        file.sum == 0
-            ? KL_FILE_UNCHECKED
-            : kl_archive_verify_file(in->archiver->destination, c->folder.text, &file, why);
+        kl_archive_verify_listed(in->archiver->destination, c, at, why);
 
-    if (state == KL_FILE_INTACT && file.bytes >= (uint64_t)READ_BYTES_PER_US * TICK_US / 8) {
-        (void)kl_cli_archiver_rest(in->archiver, file.bytes / READ_BYTES_PER_US);
+    if (state == KL_FILE_INTACT && bytes >= (uint64_t)READ_BYTES_PER_US * TICK_US / 8) {
+        (void)kl_cli_archiver_rest(in->archiver, bytes / READ_BYTES_PER_US);
     }
     return state;
 }
@@ -235,8 +231,8 @@ static void remove_expired(struct inspector *in, uint64_t keep_ms)
     if (keep_ms >= now->calendar_ms || keep_ms >= now->cluster_ms) {
         return;
     }
-    if (own_ms > now->calendar_ms + CLOCKS_AGREE_MS ||
-        now->calendar_ms > own_ms + CLOCKS_AGREE_MS) {
+    if (own_ms > now->calendar_ms + KL_ARCHIVE_CLOCKS_AGREE_MS ||
+        now->calendar_ms > own_ms + KL_ARCHIVE_CLOCKS_AGREE_MS) {
         kl_cli_archive_log(in->archiver->cli, KL_CLI_ARCHIVE_FAILURE,
                            "--keep removes nothing, because this machine's clock shows %s and the "
                            "cluster's %s; check the clocks",

@@ -7,11 +7,8 @@
 #include "common/archive/timeline.h"
 #include "common/os/datetime.h"
 
-enum {
-    MAX_AGE_MS =
-        20 * 60000, /* While nothing is written, the archiver stores a file every 15 minutes. */
-    CLOCKS_AGREE_MS = 300000,
-};
+/* While nothing is written, the archiver stores a file every 15 minutes. */
+enum { MAX_AGE_MS = 20 * 60000 };
 
 /* Returns the exit code, and adds the chain's row unless the destination has failed. */
 static int verify_chain(struct kl_cli *cli, const struct kl_archive_chain *c, json_t *rows)
@@ -24,12 +21,7 @@ static int verify_chain(struct kl_cli *cli, const struct kl_archive_chain *c, js
                    : kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s", why.text);
 
     for (size_t at = 0; at <= c->files_n && code == KL_CLI_OK; at++) {
-        const struct kl_archive_expected file = at == 0
-                                                    ? kl_archive_expected_base(&c->files[0])
-                                                    : kl_archive_expected_file(&c->files[at - 1]);
-        const enum kl_archive_file_state state =
-            file.sum == 0 ? KL_FILE_UNCHECKED
-                          : kl_archive_verify_file(from, c->folder.text, &file, &why);
+        const enum kl_archive_file_state state = kl_archive_verify_listed(from, c, at, &why);
 
         if (state == KL_FILE_UNREADABLE) {
             return kl_cli_complain(cli, KL_CLI_LOCAL_IO, "--from: %s", why.text);
@@ -60,7 +52,7 @@ static int check_age(struct kl_cli *cli, const struct kl_archive_shared *newest)
             "the newest cluster has no moment to which every group can be restored; "
             "run kluis archive list");
     }
-    if (newest->until_ms > now_ms + CLOCKS_AGREE_MS) {
+    if (newest->until_ms > now_ms + KL_ARCHIVE_CLOCKS_AGREE_MS) {
         return kl_cli_complain(cli, KL_CLI_UNAVAILABLE,
                                "the archive ends in the future, at %s; check the clocks",
                                kl_exact_time(newest->until_ms).text);
