@@ -10,7 +10,7 @@ const groupName = ({ id, home }) => (id === 0 ? 'Cluster metadata' : `Vaults of 
 const endsSoon = (when) => when && Date.parse(when) < Date.now() + CERTIFICATE_DAYS * 86_400_000;
 const seconds = (ms) => `${Math.floor(ms / 1000).toLocaleString('en')} s`;
 
-// A leader of an older release reports only the ages of all archivers together.
+// During a rolling upgrade, a leader of release 0.19 reports all archivers as one.
 const archiversOf = ({ archive }) => (archive?.archivers.length === 0 ? [archive] : archive?.archivers ?? []);
 const archiverName = ({ principal, destination }) => principal && `${principal} to ${destination ?? 'an unnamed destination'}`;
 const isCurrent = ({ empty, lagMs, silentMs }) => !empty && Math.max(lagMs, silentMs) <= ARCHIVE_AGE_MAX_MS;

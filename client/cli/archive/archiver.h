@@ -41,7 +41,7 @@ struct kl_cli_archiver {
     uint8_t id[KL_ID_LEN];            /* The id in the name of the destination's marker. */
     atomic_bool stopping;             /* The threads that check the destination must end. */
     atomic_bool may_write;            /* The last search for the marker has found it. */
-    _Atomic uint64_t uploads_fail_us; /* That time of the newest chain's state. */
+    _Atomic uint64_t uploads_fail_us; /* A copy of the newest chain's failing_us. */
     /* The chains, oldest first. Only the main thread changes them, and it holds the lock for that. */
     pthread_mutex_t chains_lock;
     struct kl_cli_chain *chains[KL_CLI_CHAINS_MAX];

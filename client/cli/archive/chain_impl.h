@@ -81,9 +81,11 @@ struct kl_cli_chain {
 void kl_cli_chain_lock(struct kl_cli_chain *c);
 /* Also wakes the waiting threads. */
 void kl_cli_chain_unlock(struct kl_cli_chain *c);
-/* Waits with the lock held, until another thread unlocks or the deadline. Returns false at that. */
+/* Waits until another thread unlocks the chain. The caller holds the lock. Returns false if the
+ * deadline has passed or the chain is discarded. */
 bool kl_cli_chain_wait(struct kl_cli_chain *c, const struct timespec *until);
-/* Sleeps without the lock, until the chain is told to end. Returns false if it is discarded. */
+/* Sleeps for `us` microseconds, but wakes early when the chain is ended or discarded. The caller must
+ * not hold the lock. Returns false if the chain is discarded. */
 bool kl_cli_chain_rest(struct kl_cli_chain *c, uint64_t us);
 bool kl_cli_mark_take(struct kl_bytes bytes, struct kl_cli_mark *mark);
 void kl_cli_add_record(struct kl_buf *to, const struct kl_archive_record *record);

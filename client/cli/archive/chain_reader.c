@@ -201,7 +201,7 @@ static void advance(struct reader *r, struct kl_cli_chain_group *g)
     }
 }
 
-/* Lets a group go that is no longer active, once its log is read to that time or cannot be. */
+/* Stops following an inactive group, once its log has been read up to its removal or is unreadable. */
 static void release_group(struct reader *r, uint32_t id)
 {
     struct kl_cli_chain *c = r->chain;
