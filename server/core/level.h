@@ -54,7 +54,8 @@
  *          VaultStage; removed signing requests stay recoverable (apply/pending.h); fields
  *          key_fingerprint of ObjectSet, same_key_events of ItemsChange and audit of Command;
  *          fields controls_addresses and generation of trusted issuers; field if_updated_ms of
- *          ObjectSet; backups that carry their key; archives under a value key; archiver items
+ *          ObjectSet; backups that carry their key; archives under a value key; archiver items;
+ *          ObjectActed postpones an action by at most a day
  *
  * A level 1 release refuses an unknown command and continues, so its log must never contain one.
  * From level 2 on, an unknown command stops the node. The entry that raises a log to level 2 also

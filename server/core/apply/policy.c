@@ -130,6 +130,19 @@ static enum kl_status note_failure(struct kl_txn *txn, const Kluis__Log__ObjectA
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
+/* Returns when the next action is due. The leader postpones one by at most a day, so a later time was
+ * planned before the clocks were set back, and has missed the correction of the due times. */
+static enum kl_status next_action_ms(struct kl_txn *txn, uint64_t again_ms, uint64_t *out)
+{
+    const uint64_t now_ms = kl_txn_calendar_ms(txn);
+    uint64_t day_ms = 0;
+    const enum kl_status st = kl_txn_day(txn, &day_ms);
+    const bool misdated = kl_lag_between(kl_time_add(now_ms, day_ms), again_ms) > 0;
+
+    *out = misdated && kl_log_level(txn) >= KL_LEVEL_20 ? now_ms : again_ms;
+    return st;
+}
+
 /* Records the outcome of a lifetime action. It accepts a deleted vault, whose actions are postponed
  * instead of run. */
 enum kl_status kl_apply_object_acted(struct kl_txn *txn, const Kluis__Log__Command *cmd,
@@ -140,6 +153,7 @@ enum kl_status kl_apply_object_acted(struct kl_txn *txn, const Kluis__Log__Comma
     Kluis__Store__VaultRecord *vault = NULL;
     Kluis__Store__ObjectRecord *object = NULL;
     Kluis__Store__VersionRecord *current = NULL;
+    uint64_t again_ms = 0;
     enum kl_status st;
 
     if (!kl_check_kind(op->kind) || !kl_is_id(op->vault_id) ||
@@ -161,12 +175,13 @@ enum kl_status kl_apply_object_acted(struct kl_txn *txn, const Kluis__Log__Comma
     if (st == KL_OK) {
         st = kl_load_current(txn, object, &current);
     }
+    st = st == KL_OK ? next_action_ms(txn, op->again_ms, &again_ms) : st;
     if (st != KL_OK) {
         return st;
     }
     object->noted_ms = op->again_ms == 0 ? op->due_ms : object->noted_ms;
     st = kl_object_schedule(txn, vault, op->kind, op->name, object, current->meta->attributes,
-                            op->again_ms);
+                            again_ms);
     st = st == KL_OK && op->failure[0] != '\0' ? note_failure(txn, op, object->due_ms) : st;
     if (st == KL_OK) {
         kl_object_store(txn, vault_id, op->kind, op->name, object);

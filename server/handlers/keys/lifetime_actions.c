@@ -8,7 +8,7 @@
 
 #include <stdio.h>
 
-enum { AGAIN_DAYS = 1, HOURS = 24 };
+enum { AGAIN_DAYS = 1, HOURS = 24, AHEAD_MAX_MS = 3 * KL_CLOCK_AGREE_MS };
 
 struct due {
     /* The version is new, and is due only because the schedule is ahead of the calendar time. That
@@ -144,6 +144,17 @@ static enum kl_status plan_retry(struct kl_call *call, enum kl_status st, const 
         failure, plan);
 }
 
+/* Returns true if the call's calendar time is ahead of its group's. That happens for a moment when
+ * the clocks change, for example while a follower has not noticed a correction yet. Only a change of
+ * the group's time repairs wrong dates, so an action must not use any other. */
+static bool is_ahead_of_group(struct kl_call *call)
+{
+    uint32_t level = KL_LEVEL_1;
+
+    return call->calendar_ms > kl_call_schedule_ms(call) + AHEAD_MAX_MS &&
+           kl_call_level(call, &level) == KL_OK && level >= KL_LEVEL_18;
+}
+
 enum kl_status kl_plan_internal_act(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__ActRequest *req = (const void *)call->request;
@@ -159,6 +170,7 @@ enum kl_status kl_plan_internal_act(struct kl_call *call, struct kl_plan *plan)
         st =
             kl_call_field(call, KL_INVALID_ARGUMENT, "kind", "the kind must be key or certificate");
     }
+    st = st == KL_OK && is_ahead_of_group(call) ? KL_UNAVAILABLE : st;
     st = st == KL_OK ? kl_call_day(call, &day_ms) : st;
     st = st == KL_OK ? kl_crl_act(call, &failure, plan, &planned) : st;
     if (st != KL_OK || planned) {

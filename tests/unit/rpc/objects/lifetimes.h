@@ -1,4 +1,4 @@
-/* Declares the steps of test_lifetimes.c that test_issuing.c uses too. */
+/* Declares the steps of test_lifetimes.c that the other tests of lifetime actions use too. */
 #ifndef RPC_OBJECTS_LIFETIMES_H
 #define RPC_OBJECTS_LIFETIMES_H
 

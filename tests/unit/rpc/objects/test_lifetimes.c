@@ -730,12 +730,14 @@ TEST(lifetimes, list_is_signed_after_a_vault_restore)
     }
 }
 
-/* After the restore of an old cluster backup, the cluster time stays behind the clocks. */
+/* After the restore of an old cluster backup, the cluster time stays behind the clocks. Below level
+ * 18, the schedule does too. */
 TEST(lifetimes, list_is_signed_after_a_cluster_restore)
 {
-    struct fix *f = with_ca();
+    struct fix *f = web_fixture(KL_LEVEL_17);
     uint64_t number;
 
+    CHECK_OK(make_ca(f, 120));
     CHECK_OK(revoke_in(f, "vault", SERIAL_A));
     live(f, 0);
     atomic_store(&f->lag_ms, 30 * KL_DAY_MS);
