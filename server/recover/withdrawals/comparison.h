@@ -32,7 +32,8 @@ struct kl_state_pair {
     /* The backup revocations of the later state, sorted by name. */
     const Kluis__Item__Revocation **revocations;
     size_t revocations_n;
-    struct kl_buf purged;       /* The vaults that await the comparison with their last state. */
+    struct kl_buf purged;       /* The vaults that were purged later. */
+    size_t awaited_purges;      /* How many of them await the comparison with their last state. */
     struct kl_kv_view released; /* The store of kl_compare_released(); opened at its first use. */
     bool continued[KL_GROUPS_MAX]; /* The groups of which kl_compare_watch() found a later part. */
     size_t listed;

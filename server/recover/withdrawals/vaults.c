@@ -5,6 +5,7 @@
 #include "server/handlers/backup/original.h"
 #include "server/handlers/vaults/firewall.h"
 
+#include <stdlib.h>
 #include <strings.h>
 
 /* ---- settings ---- */
@@ -195,7 +196,23 @@ struct purged {
     struct kl_key outbox; /* The purge writes this key, which has the claim id. */
     char name[KL_VAULT_NAME_MAX + 1];
     uint16_t group; /* Its group in the restored state. */
+    bool compared;
 };
+
+/* Compares the key of a write with an element's. */
+static int match_outbox(const void *key, const void *element)
+{
+    const struct purged *p = element;
+
+    return kl_bytes_cmp(*(const struct kl_bytes *)key, kl_key_bytes(&p->outbox));
+}
+
+static int by_outbox(const void *a, const void *b)
+{
+    const struct kl_bytes key = kl_key_bytes(&((const struct purged *)a)->outbox);
+
+    return match_outbox(&key, b);
+}
 
 static void await_purge(struct kl_state_pair *c, const struct kl_owner_pair *owner)
 {
@@ -204,6 +221,7 @@ static void await_purge(struct kl_state_pair *c, const struct kl_owner_pair *own
 
     (void)snprintf(p.name, sizeof p.name, "%s", owner->then.vault->name);
     (void)kl_compare_ok(c, kl_buf_put(&c->purged, &p, sizeof p));
+    c->awaited_purges++;
 }
 
 static bool read_vault(struct kl_state_pair *c, const char *name, struct kl_owner_state *in)
@@ -235,16 +253,12 @@ static bool compare_last_state(struct kl_state_pair *c, const struct purged *p,
 
 static void take_outbox(struct kl_state_pair *c, struct kl_bytes key, const struct kl_view *before)
 {
-    struct purged *all = (void *)c->purged.ptr;
-    const size_t n = c->purged.len / sizeof *all;
+    struct purged *p =
+        bsearch(&key, c->purged.ptr, c->purged.len / sizeof *p, sizeof *p, match_outbox);
 
-    for (size_t i = 0; i < n; i++) {
-        if (kl_bytes_eq(key, kl_key_bytes(&all[i].outbox)) &&
-            compare_last_state(c, &all[i], before)) {
-            all[i] = all[n - 1];
-            c->purged.len -= sizeof *all;
-            return;
-        }
+    if (p != NULL && !p->compared && compare_last_state(c, p, before)) {
+        p->compared = true;
+        c->awaited_purges--;
     }
 }
 
@@ -261,7 +275,7 @@ static bool watch_purges(void *arg, const struct kl_view *before, struct kl_byte
             take_outbox(c, key, before);
         }
     }
-    return c->st == KL_OK && c->purged.len != 0;
+    return c->st == KL_OK && c->awaited_purges != 0;
 }
 
 /* Returns true if a group was given up, and the restore already has its last archived state. The
@@ -276,14 +290,16 @@ static bool ended_with_region(const struct kl_state_pair *c, uint16_t group)
 
 static void compare_purged(struct kl_state_pair *c)
 {
-    const struct purged *left = (const void *)c->purged.ptr;
+    struct purged *all = (void *)c->purged.ptr;
+    const size_t n = c->purged.len / sizeof *all;
 
-    if (c->purged.len != 0) {
+    if (n != 0) {
+        qsort(all, n, sizeof *all, by_outbox);
         kl_compare_watch(c, false, watch_purges);
     }
-    for (size_t i = 0; i < c->purged.len / sizeof *left; i++) {
-        if (!ended_with_region(c, left[i].group)) {
-            kl_compare_unknown(c, "state", left[i].name);
+    for (size_t i = 0; i < n; i++) {
+        if (!all[i].compared && !ended_with_region(c, all[i].group)) {
+            kl_compare_unknown(c, "state", all[i].name);
         }
     }
 }
