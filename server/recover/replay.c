@@ -26,13 +26,6 @@ struct group {
     bool cut;            /* An entry after the cut has been reached. */
 };
 
-static enum kl_status write_batch(struct group *g)
-{
-    enum kl_status st = kl_batch_status(&g->batch);
-
-    return st == KL_OK && g->batch.count != 0 ? kl_kv_write(g->store.kv, &g->batch, false) : st;
-}
-
 /* Passes the group's records in the files up to `last` to fn. */
 static enum kl_status read_files(struct group *g, size_t last, kl_archive_record_fn fn,
                                  struct kl_why *why)
@@ -160,7 +153,7 @@ static enum kl_status apply_entry(struct group *g, uint64_t index, struct kl_byt
     }
     if (st == KL_OK) {
         kl_request_ids_expect(&g->ids, &g->batch);
-        st = write_batch(g);
+        st = kl_kv_write(g->store.kv, &g->batch, false);
         kl_request_ids_follow(&g->ids, &g->batch);
         g->done.index = index;
         g->done.entries++;
@@ -251,7 +244,7 @@ static enum kl_status advance_time(struct group *g)
         st = kl_pb_pack(&applied->base, &packed);
         kl_batch_clear(&g->batch);
         kl_batch_put(&g->batch, kl_key_bytes(&key), kl_buf_bytes(&packed));
-        st = st == KL_OK ? write_batch(g) : st;
+        st = st == KL_OK ? kl_kv_write(g->store.kv, &g->batch, false) : st;
     }
     kl_buf_wipe(&packed);
     kl_pb_wipe_free((ProtobufCMessage *)applied, &kl_pb_allocator);

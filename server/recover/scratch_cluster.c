@@ -84,11 +84,8 @@ enum kl_status kl_scratch_view(struct kl_scratch_cluster *c, uint16_t group, str
 
 static enum kl_status write_batch(struct kl_scratch_group *g, struct kl_batch *batch)
 {
-    enum kl_status st = kl_batch_status(batch);
+    const enum kl_status st = kl_kv_write(g->store.kv, batch, false);
 
-    if (st == KL_OK && batch->count != 0) {
-        st = kl_kv_write(g->store.kv, batch, false);
-    }
     kl_batch_clear(batch);
     return st;
 }

@@ -207,8 +207,7 @@ static const char *wrong_combination(const struct job *j)
     if (s->from == NULL && (j->seal != NULL || s->to != NULL || s->cluster != NULL ||
                             s->newest_per_group || s->withdrawals != NULL || l->temporary)) {
         return "--seal, --to, --restore-cluster, --withdrawals, --newest-per-group and --temporary "
-               "need "
-               "--restore-from";
+               "need --restore-from";
     }
     if (s->from != NULL && (l->geography != NULL || j->pairs_n != 0)) {
         return "the regions come from the backup; omit --geography and --pair";

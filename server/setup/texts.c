@@ -2,6 +2,7 @@
 #include "server/setup/layout.h"
 
 #include "common/names.h"
+#include "common/text.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -168,30 +169,13 @@ enum kl_status kl_layout_config(const struct kl_layout *l, size_t i, struct kl_b
     return st == KL_OK ? put_tokens(l, out) : st;
 }
 
-/* Appends `dir` as one word of a shell command, with quotes if it needs them. */
-static enum kl_status put_quoted(const char *dir, struct kl_buf *out)
-{
-    static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
-                                "0123456789/._-";
-    enum kl_status st;
-
-    if (strspn(dir, plain) == strlen(dir)) {
-        return kl_buf_printf(out, "%s", dir);
-    }
-    st = kl_buf_put_u8(out, '\'');
-    for (; st == KL_OK && *dir != '\0'; dir++) {
-        st = *dir == '\'' ? kl_buf_printf(out, "'\\''") : kl_buf_put(out, dir, 1);
-    }
-    return st == KL_OK ? kl_buf_put_u8(out, '\'') : st;
-}
-
 /* Appends `before`, the quoted path of the cluster's folder, and `after`. */
 static enum kl_status put_path(const struct kl_layout *l, const char *before, const char *after,
                                struct kl_buf *out)
 {
     enum kl_status st = kl_buf_printf(out, "%s", before);
 
-    st = st == KL_OK ? put_quoted(l->dir, out) : st;
+    st = st == KL_OK ? kl_text_put_shell_word(out, l->dir) : st;
     return st == KL_OK ? kl_buf_printf(out, "%s", after) : st;
 }
 

@@ -8,6 +8,7 @@
 
 #include "client/cli/rpc/rpc.h"
 #include "common/archive/verify.h"
+#include "common/os/os.h"
 
 #include <pthread.h>
 
@@ -70,6 +71,11 @@ void kl_cli_archiver_abandon(struct kl_cli_archiver *a, const char *folder,
 void kl_cli_archiver_problem(struct kl_cli_archiver *a, char out[KL_CLI_REPORTED_TEXT_LEN]);
 /* Sleeps. Returns false if the archiver is stopping. */
 bool kl_cli_archiver_rest(const struct kl_cli_archiver *a, uint64_t us);
+
+static inline uint64_t kl_cli_monotonic_s(void)
+{
+    return kl_os_monotonic_us() / 1000000;
+}
 
 /* ---- watch.c ---- */
 /* Finds or creates the marker of a destination that the spool does not know, and sets a->id. */

@@ -31,11 +31,6 @@ struct inspector {
     uint64_t said_us;
 };
 
-static uint64_t now_s(void)
-{
-    return kl_os_monotonic_us() / 1000000;
-}
-
 static void say_failure(struct inspector *in, const struct kl_why *why)
 {
     struct kl_why full;
@@ -104,7 +99,7 @@ static void look_for_gaps(struct inspector *in)
     }
     kl_archive_catalog_done(&catalog);
     in->listed_number = in->current.stored.number;
-    in->listed_s = now_s();
+    in->listed_s = kl_cli_monotonic_s();
 }
 
 /* Reads the next file back. */
@@ -114,7 +109,7 @@ static void read_back(struct inspector *in)
     struct kl_why why;
 
     if (in->reading_at == 0 && !list_current(in, &in->reading)) {
-        in->next_read_s = now_s() + FAILING_S;
+        in->next_read_s = kl_cli_monotonic_s() + FAILING_S;
         return;
     }
     state = read_file(in, &in->reading.chains[0], in->reading_at, &why);
@@ -124,12 +119,12 @@ static void read_back(struct inspector *in)
         report_damage(in, &why);
     } else if (++in->reading_at > in->reading.chains[0].files_n) {
         in->reading_at = 0;
-        in->next_read_s = now_s() + READ_BACK_S;
+        in->next_read_s = kl_cli_monotonic_s() + READ_BACK_S;
         return;
     } else {
         return;
     }
-    in->next_read_s = now_s() + FAILING_S;
+    in->next_read_s = kl_cli_monotonic_s() + FAILING_S;
 }
 
 /* ---- expired chains ---- */
@@ -227,7 +222,7 @@ static void remove_expired(struct inspector *in, uint64_t keep_ms)
     const uint64_t own_ms = kl_cli_wall_ms();
     struct old_chains o = {.in = in, .limit_ms = now->calendar_ms - keep_ms, .ok = true};
 
-    in->expired_s = now_s();
+    in->expired_s = kl_cli_monotonic_s();
     if (keep_ms >= now->calendar_ms || keep_ms >= now->cluster_ms) {
         return;
     }
@@ -278,19 +273,19 @@ static bool step(struct inspector *in)
     if (strcmp(chains[n - 1].folder.text, in->current.folder.text) != 0 ||
         chains[n - 1].settled != in->current.settled) {
         in->expired_s = in->listed_number = 0;
-        in->listed_s = in->listed_s == 0 ? 0 : now_s();
+        in->listed_s = in->listed_s == 0 ? 0 : kl_cli_monotonic_s();
     }
     if (strcmp(chains[n - 1].folder.text, in->current.folder.text) != 0) {
         in->next_read_s = in->reading_at = 0;
     }
     in->current = chains[n - 1];
     if (args->given[KL_OPT_KEEP_FOR] && in->current.calendar_ms != 0 &&
-        (in->expired_s == 0 || now_s() > in->expired_s + expire_s)) {
+        (in->expired_s == 0 || kl_cli_monotonic_s() > in->expired_s + expire_s)) {
         remove_expired(in, args->number[KL_OPT_KEEP_FOR]);
     } else if (in->current.stored.number != 0 &&
-               (in->listed_s == 0 || now_s() >= in->listed_s + LIST_S)) {
+               (in->listed_s == 0 || kl_cli_monotonic_s() >= in->listed_s + LIST_S)) {
         look_for_gaps(in);
-    } else if (in->current.settled && now_s() >= in->next_read_s) {
+    } else if (in->current.settled && kl_cli_monotonic_s() >= in->next_read_s) {
         read_back(in);
     } else {
         return false;

@@ -31,11 +31,6 @@ struct run {
     uint64_t tried_s, pause_s; /* The last attempt to start a chain, and the pause after it. */
 };
 
-static uint64_t now_s(void)
-{
-    return kl_os_monotonic_us() / 1000000;
-}
-
 static void tick(void)
 {
     (void)nanosleep(&(struct timespec){0, TICK_US * 1000L}, NULL);
@@ -185,16 +180,16 @@ static int start_chain(struct run *r, struct kl_cli *scratch, bool is_needed)
     struct kl_cli_chain *chain = NULL;
     int code;
 
-    r->pause_s = now_s() - r->tried_s >= SETTLED_S ? 1
-                 : r->pause_s < PAUSE_MAX_S        ? r->pause_s + 1
-                                                   : PAUSE_MAX_S;
+    r->pause_s = kl_cli_monotonic_s() - r->tried_s >= SETTLED_S ? 1
+                 : r->pause_s < PAUSE_MAX_S                     ? r->pause_s + 1
+                                                                : PAUSE_MAX_S;
     code = kl_cli_chain_start(&r->a, scratch, &r->job, &chain);
     if (code == KL_CLI_OK) {
         r->accepted = true;
         add_chain(&r->a, chain);
     }
     r->pause_s = code == KL_CLI_LOCAL_IO ? LOCAL_FAILURE_PAUSE_S : r->pause_s;
-    r->tried_s = now_s();
+    r->tried_s = kl_cli_monotonic_s();
     if (code != KL_CLI_OK && if_fatal(r, code) == KL_CLI_OK && !kl_cli_job_cancelled(&r->job)) {
         kl_cli_archive_log(
             r->a.cli, KL_CLI_ARCHIVE_FAILURE, "cannot make a base%s; trying again in %u s",
@@ -269,7 +264,7 @@ static int step(struct run *r, struct kl_cli *scratch)
         }
         follow_states(r, chains, n);
     }
-    if (n < KL_CLI_CHAINS_MAX && now_s() >= r->tried_s + r->pause_s &&
+    if (n < KL_CLI_CHAINS_MAX && kl_cli_monotonic_s() >= r->tried_s + r->pause_s &&
         (n == 0 || chains[n - 1].ended || (live_n == 1 && is_long(&chains[n - 1])))) {
         return start_chain(r, scratch, live_n == 0);
     }
@@ -287,7 +282,7 @@ static bool stop(struct run *r)
 {
     struct kl_cli_chain_state before[KL_CLI_CHAINS_MAX];
     const size_t n = kl_cli_archiver_states(&r->a, before);
-    const uint64_t give_up_s = now_s() + STOP_S;
+    const uint64_t give_up_s = kl_cli_monotonic_s() + STOP_S;
     bool complete = false;
 
     for (size_t i = 0; i < n; i++) {
@@ -296,7 +291,7 @@ static bool stop(struct run *r)
     for (size_t i = 0; i < n; i++) {
         struct kl_cli_chain_state state = kl_cli_chain_state(r->a.chains[i]);
 
-        for (; !state.finished && !state.abandoned && now_s() < give_up_s; tick()) {
+        for (; !state.finished && !state.abandoned && kl_cli_monotonic_s() < give_up_s; tick()) {
             state = kl_cli_chain_state(r->a.chains[i]);
         }
         /* A chain that had ended earlier lacks the writes since then. */

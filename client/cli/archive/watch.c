@@ -113,32 +113,41 @@ static bool find_marker(struct kl_cli_archiver *a, struct kl_why *why)
                a->destination, name.text);
 }
 
+/* Abandons the chain if its file is missing or damaged. Returns false if the marker was not found. */
+static bool watch_file(struct kl_cli_archiver *a, const char *folder,
+                       struct kl_archive_expected file, struct kl_why *why)
+{
+    struct kl_why damage;
+    const enum kl_archive_file_state state =
+        kl_archive_look_for(a->destination, folder, &file, &damage);
+
+    if (state != KL_FILE_MISSING && state != KL_FILE_DAMAGED) {
+        return true;
+    }
+    /* The destination may have been away just then. */
+    if (!find_marker(a, why)) {
+        return false;
+    }
+    if (kl_archive_look_for(a->destination, folder, &file, &damage) == state) {
+        kl_cli_archiver_abandon(a, folder, &damage);
+    }
+    return true;
+}
+
 bool kl_cli_archiver_watch(struct kl_cli_archiver *a, const struct kl_cli_chain_state *chains,
                            size_t n, struct kl_why *why)
 {
     if (!find_marker(a, why)) {
         return false;
     }
-    for (size_t i = 0; i < 2 * n; i++) {
-        const struct kl_cli_chain_state *chain = &chains[i / 2];
-        const struct kl_archive_expected file = i % 2 == 0
-                                                    ? kl_archive_expected_base(&chain->stored)
-                                                    : kl_archive_expected_file(&chain->stored);
-        struct kl_why damage;
-        const enum kl_archive_file_state state =
-            (i % 2 == 0 ? chain->stored.base_bytes : chain->stored.number) == 0
-                ? KL_FILE_UNCHECKED
-                : kl_archive_look_for(a->destination, chain->folder.text, &file, &damage);
+    for (size_t i = 0; i < n; i++) {
+        const char *folder = chains[i].folder.text;
+        const struct kl_archive_file *last = &chains[i].stored;
 
-        if (state != KL_FILE_MISSING && state != KL_FILE_DAMAGED) {
-            continue;
-        }
-        /* The destination may have been away just then. */
-        if (!find_marker(a, why)) {
+        if ((last->base_bytes != 0 &&
+             !watch_file(a, folder, kl_archive_expected_base(last), why)) ||
+            (last->number != 0 && !watch_file(a, folder, kl_archive_expected_file(last), why))) {
             return false;
-        }
-        if (kl_archive_look_for(a->destination, chain->folder.text, &file, &damage) == state) {
-            kl_cli_archiver_abandon(a, chain->folder.text, &damage);
         }
     }
     return true;
