@@ -22,7 +22,9 @@ def main():
         c.create()
         c.create_archiver()
         c.kluis("vault create --name team --location west")
-        c.kluis("vault create --name lost --location east")
+        scope = c.kluis("vault create --name lost --location east")["id"]
+        c.kluis("principal create --name reader --no-secret")
+        c.kluis(f"role assignment create --assignee reader --scope {scope} --role", "Key Vault Secrets User")
         c.start_archiver()
         healthy = moment()
         c.kluis("secret set --vault-name lost --name last --value archived")
@@ -46,6 +48,7 @@ def main():
         assert UNREAD not in c.restore("--to", stamp(outage), "--newest-per-group")
         assert c.kluis("secret show --vault-name team --name database")["value"] == "outage"
         assert c.kluis("secret show --vault-name lost --name last")["value"] == "archived"
+        assert len(c.kluis(f"role assignment list --assignee reader --scope {scope}")) == 1
 
 
 if __name__ == "__main__":
