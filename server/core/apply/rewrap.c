@@ -46,15 +46,19 @@ static enum kl_status find_ciphertext(struct kl_txn *txn, struct kl_key key,
 
 /* ---- the keyring ---- */
 
+/* From level 20 on, the versions may have gaps: a restore adds only the old keys that a group needs. */
 static bool roots_follow(const Kluis__Store__KeyringRecord *old,
-                         const Kluis__Store__KeyringRecord *ring)
+                         const Kluis__Store__KeyringRecord *ring, uint32_t level)
 {
     if (ring->n_roots == 0 || ring->n_roots > KL_KEYRING_ROOTS_MAX || old->n_roots == 0) {
         return false;
     }
     for (size_t i = 0; i < ring->n_roots; i++) {
-        if (ring->roots[i]->version != ring->roots[0]->version + i ||
-            ring->roots[i]->wrapped.len == 0) {
+        const uint32_t version = ring->roots[i]->version;
+        const bool follows = level < KL_LEVEL_20 ? version == ring->roots[0]->version + i
+                                                 : i == 0 || version > ring->roots[i - 1]->version;
+
+        if (!follows || ring->roots[i]->wrapped.len == 0) {
             return false;
         }
     }
@@ -77,7 +81,7 @@ enum kl_status kl_apply_keyring_change(struct kl_txn *txn, const Kluis__Log__Com
     if (ring != NULL && ring->revision != old->revision + 1) {
         return kl_refuse(out, KL_CHANGED, NULL);
     }
-    if (ring == NULL || !roots_follow(old, ring)) {
+    if (ring == NULL || !roots_follow(old, ring, kl_log_level(txn))) {
         return kl_refuse(out, KL_INVALID_ARGUMENT, "keyring");
     }
     store_again(txn, kl_key_keyring(), &ring->base);
