@@ -68,12 +68,14 @@ struct kl_archive_name kl_archive_folder_name(const uint8_t cluster[KL_ID_LEN], 
 struct kl_archive_name kl_archive_file_name(const struct kl_archive_file *file)
 {
     struct kl_archive_name name;
-    char more[104] = "";
+    char more[120] = "";
 
     if (file->sum != 0) {
         (void)snprintf(more, sizeof more,
-                       "-%" PRIu64 "-%" PRIu64 "-%016" PRIx64 "-%016" PRIx64 "-%" PRIu64,
-                       file->from_ms, file->newest_ms, file->base_sum, file->sum, file->attempt);
+                       "-%" PRIu64 "-%" PRIu64 "-%016" PRIx64 "-%016" PRIx64 "-%" PRIu64
+                       "-%" PRIu64,
+                       file->from_ms, file->newest_ms, file->base_sum, file->sum, file->attempt,
+                       file->previous_ms);
     }
     (void)snprintf(name.text, sizeof name.text,
                    "%08" PRIu64 "-%.20s-%" PRIu64 "-%" PRIu64 "-%" PRIu64
@@ -125,6 +127,7 @@ bool kl_archive_parse_file(const char *name, struct kl_archive_file *file)
     file->base_sum = next_field(&at, 16);
     file->sum = next_field(&at, 16);
     file->attempt = next_field(&at, 10);
+    file->previous_ms = next_field(&at, 10);
     return file->number != 0 && file->cluster_ms <= time_max_ms && file->from_ms <= time_max_ms &&
            file->newest_ms <= time_max_ms && strcmp(kl_archive_file_name(file).text, name) == 0;
 }
@@ -252,9 +255,25 @@ static void drop_interrupted_uploads(struct kl_archive_chain *c)
     c->files_n = n;
 }
 
+/* Returns the number of a file that must come before the first unusable one and is missing, or 0. */
+static uint64_t missing_number(const struct kl_archive_chain *c)
+{
+    const struct kl_archive_file *next = &c->files[c->usable_n];
+
+    if (next->number > next_number(c)) {
+        return next_number(c);
+    }
+    for (size_t i = c->usable_n; i-- > 0 && c->files[i].number + 1 >= next->number;) {
+        if (c->files[i].cluster_ms == next->previous_ms && c->files[i].number < next->number) {
+            return 0;
+        }
+    }
+    return next->previous_ms == 0 ? 0 : next->number - 1;
+}
+
 static bool is_usable(const struct kl_archive_chain *c, const struct kl_archive_file *next)
 {
-    return c->base_bytes == c->files[0].base_bytes && next->number <= next_number(c) &&
+    return c->base_bytes == c->files[0].base_bytes && missing_number(c) == 0 &&
            next->found_bytes == next->bytes;
 }
 
@@ -451,9 +470,9 @@ bool kl_archive_is_intact(const struct kl_archive_chain *chain, struct kl_why *w
     if (chain->base_bytes != chain->files[0].base_bytes) {
         return explain_size(chain, KL_ARCHIVE_BASE_NAME, chain->base_bytes, next->base_bytes, why);
     }
-    return next->number > next_number(chain)
+    return missing_number(chain) != 0
                ? kl_explain(why, "%s/%08llu-*" KL_ARCHIVE_FILE_ENDING " is missing",
-                            chain->folder.text, (unsigned long long)next_number(chain))
+                            chain->folder.text, (unsigned long long)missing_number(chain))
                : explain_size(chain, kl_archive_file_name(next).text, next->found_bytes,
                               next->bytes, why);
 }

@@ -4,12 +4,13 @@
  *   destination-ID
  *   cluster-IDENTITY/START-SEAL-CHAIN/base
  *   cluster-IDENTITY/START-SEAL-CHAIN/NUMBER-UNTIL-CLUSTERTIME-BYTES-BASEBYTES
- *                                     -FROM-NEWEST-BASESUM-SUM-ATTEMPT.segments
+ *                                     -FROM-NEWEST-BASESUM-SUM-ATTEMPT-PREVIOUS.segments
  *
  * The first file marks the destination. `base` has the header of a cluster backup and the metadata
  * group. The numbered files (records.h) have the logs of all groups and the bases of the vault groups.
  * They are numbered from 1 and stored after the base. A number can occur twice if an archiver was
- * restarted or an upload was interrupted.
+ * restarted, an upload was interrupted, or two archivers extend the chain. PREVIOUS is therefore the
+ * CLUSTERTIME of the file that this one continues, or 0 in the first.
  *
  * With a file and its predecessors, every group can be restored to the calendar times FROM to UNTIL,
  * of which there may be none. The metadata group can be restored from START to NEWEST, which is
@@ -40,7 +41,7 @@ struct kl_archive_name {
 
 struct kl_archive_file {
     uint64_t number, until_ms, cluster_ms, bytes, base_bytes;
-    uint64_t from_ms, newest_ms, base_sum, attempt;
+    uint64_t from_ms, newest_ms, base_sum, attempt, previous_ms;
     uint64_t sum;         /* 0 in a file of release 0.19, which has no checksum. */
     uint64_t found_bytes; /* The size in the listing. */
 };

@@ -2,6 +2,7 @@
 #include "common/archive/destination.h"
 
 #include "common/alloc.h"
+#include "common/fs/work_file.h"
 #include "common/names.h"
 #include "common/os/os.h"
 
@@ -113,7 +114,22 @@ void kl_destination_cancel_on(const atomic_bool *flag)
     cancelled = flag;
 }
 
-/* Returns the environment without the settings of kluis, which may hold its credentials. */
+/* The settings of kluis may hold its credentials. The others would conflict with --quiet, mix messages
+ * into the files that are read, or store nothing. */
+static bool is_withheld(const char *variable)
+{
+    static const char *const starts[] = {
+        "KLUIS_", "RCLONE_VERBOSE=", "RCLONE_LOG_LEVEL=", "RCLONE_PROGRESS=", "RCLONE_DRY_RUN="};
+
+    for (size_t i = 0; i < sizeof starts / sizeof starts[0]; i++) {
+        if (starts_with(variable, starts[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns the environment for rclone. */
 static char **environment(void)
 {
     /* rclone 1.60 would check each upload with a request that needs GetObjectVersion on AWS. Older
@@ -131,7 +147,7 @@ static char **environment(void)
     }
     copy[0] = no_head;
     for (size_t i = 0, kept = 1; i < n; i++) {
-        if (!starts_with(environ[i], "KLUIS_")) {
+        if (!is_withheld(environ[i])) {
             copy[kept++] = environ[i];
         }
     }
@@ -250,6 +266,10 @@ static int rclone(const char *const words[], int in, int out, struct kl_why *why
 /* Makes rclone ask for the file that its input names. Given the file's path, it would list the whole
  * folder. */
 #define ONE_FILE "--files-from-raw=-", "--no-traverse"
+
+/* The names carry our own checksums. An account with only SFTP could not compute any, and a bucket
+ * that encrypts with KMS gives ETags that are no MD5 sums. */
+#define NO_CHECKSUM "--ignore-checksum"
 
 /* Runs rclone with a short input, and opens its output, which is empty if the remote lacks the
  * directory. */
@@ -436,16 +456,20 @@ static bool make_chain_folder(const char *destination, const char *folder)
            make_folder(path_of(destination, folder, "").text);
 }
 
-static bool copy_in(int from, const char *part, const char *path, struct kl_why *why)
+static bool copy_in(int from, const char *hidden, const char *path, struct kl_why *why)
 {
-    const int to = open(part, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC, 0600);
-    bool ok = to >= 0 && kl_os_copy(from, to);
+    struct kl_work_file part;
+    bool ok;
 
+    if (!kl_work_file_open(hidden, 0, &part)) {
+        return failed(why, path);
+    }
+    ok = kl_os_copy(from, part.fd);
     /* Some shares rename only closed files. */
-    ok = (to < 0 || close(to) == 0) && ok;
-    ok = (ok && rename(part, path) == 0 && kl_os_sync_parent(path)) || failed(why, path);
+    ok = close(part.fd) == 0 && ok;
+    ok = (ok && rename(part.path, path) == 0 && kl_os_sync_parent(path)) || failed(why, path);
     if (!ok) {
-        (void)unlink(part);
+        (void)unlink(part.path);
     }
     return ok;
 }
@@ -459,9 +483,8 @@ bool kl_destination_put(const char *destination, const char *folder, const char 
     int from;
 
     if (kl_destination_is_remote(destination)) {
-        /* The names carry our own checksums. An account with only SFTP could not compute any. */
-        return rclone(WORDS("copyto", "--retries=1", "--no-check-dest", "--ignore-checksum", "--",
-                            source, path.text),
+        return rclone(WORDS("copyto", "--retries=1", "--no-check-dest", NO_CHECKSUM, "--", source,
+                            path.text),
                       -1, -1, why) == 0;
     }
     if (strcmp(name, KL_ARCHIVE_BASE_NAME) == 0 && !make_chain_folder(destination, folder)) {
@@ -475,6 +498,16 @@ bool kl_destination_put(const char *destination, const char *folder, const char 
     ok = copy_in(from, path_of(destination, folder, hidden).text, path.text, why);
     (void)close(from);
     return ok;
+}
+
+bool kl_destination_remove_file(const char *destination, const char *folder, const char *name,
+                                struct kl_why *why)
+{
+    const struct path path = path_of(destination, folder, name);
+
+    return kl_destination_is_remote(destination)
+               ? rclone(WORDS("deletefile", "--retries=1", "--", path.text), -1, -1, why) == 0
+               : unlink(path.text) == 0 || failed(why, path.text);
 }
 
 bool kl_destination_remove(const char *destination, const char *folder, struct kl_why *why)
@@ -500,7 +533,7 @@ bool kl_destination_remove(const char *destination, const char *folder, struct k
     }
     while (ok && (entry = readdir(dir)) != NULL) {
         if (ends_with(entry->d_name, KL_ARCHIVE_FILE_ENDING) ||
-            ends_with(entry->d_name, PART_ENDING)) {
+            (entry->d_name[0] == '.' && strstr(entry->d_name, PART_ENDING) != NULL)) {
             ok = unlinkat(dirfd(dir), entry->d_name, 0) == 0 || errno == ENOENT;
         }
     }
@@ -527,11 +560,37 @@ bool kl_destination_get(const char *destination, const char *folder, const char 
     return *fd >= 0 || failed(why, path.text);
 }
 
+void kl_destination_checksums(const char *destination, const char *folder, kl_destination_fn fn,
+                              void *arg)
+{
+    enum { SUM_DIGITS = 16, AT_NAME = 66 }; /* A line has the digest, two spaces and the name. */
+    const struct path path = path_of(destination, folder, "");
+    char line[PATH_MAX];
+    struct kl_why ignored;
+    FILE *lines;
+    int fd = -1;
+
+    if (!rclone_output(WORDS("hashsum", "sha256", "--download", "--", path.text), "", &fd,
+                       &ignored)) {
+        return;
+    }
+    lines = fdopen(fd, "r");
+    while (lines != NULL && fgets(line, sizeof line, lines) != NULL) {
+        line[strcspn(line, "\n")] = '\0';
+        if (strlen(line) > AT_NAME) {
+            line[SUM_DIGITS] = '\0';
+            fn(arg, line + AT_NAME, strtoull(line, NULL, 16) | 1);
+        }
+    }
+    (void)(lines == NULL ? close(fd) : fclose(lines));
+}
+
 bool kl_destination_download(const char *destination, const char *folder, const char *to,
                              struct kl_why *why)
 {
     const struct path source = path_of(destination, folder, "");
     const struct path target = path_of(to, folder, "");
 
-    return rclone(WORDS("copy", "--transfers=8", "--", source.text, target.text), -1, -1, why) == 0;
+    return rclone(WORDS("copy", "--transfers=8", NO_CHECKSUM, "--", source.text, target.text), -1,
+                  -1, why) == 0;
 }

@@ -47,9 +47,15 @@ bool kl_destination_put(const char *destination, const char *folder, const char 
  * file reads as empty. */
 bool kl_destination_get(const char *destination, const char *folder, const char *name, int *fd,
                         struct kl_why *why);
+/* Reads a whole folder of a remote with one process, and calls fn with the checksum (records.h) of each
+ * file in place of its size. After a failure it calls fn for none. */
+void kl_destination_checksums(const char *destination, const char *folder, kl_destination_fn fn,
+                              void *arg);
 /* Copies a folder of a remote destination to the same name below the directory `to`. */
 bool kl_destination_download(const char *destination, const char *folder, const char *to,
                              struct kl_why *why);
+bool kl_destination_remove_file(const char *destination, const char *folder, const char *name,
+                                struct kl_why *why);
 /* Removes the files of a chain, the base last, and then its folder if that is empty. */
 bool kl_destination_remove(const char *destination, const char *folder, struct kl_why *why);
 

@@ -4,6 +4,7 @@
 #include "common/archive/records.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <unistd.h>
 
 struct kl_archive_expected kl_archive_expected_base(const struct kl_archive_file *any)
@@ -47,6 +48,8 @@ enum kl_archive_file_state kl_archive_verify_file(const char *destination, const
         return kl_archive_look_for(destination, folder, file, why);
     }
     if (kl_destination_get(destination, folder, file->name.text, &fd, &failure)) {
+        /* The page cache would hide damage on the disk. */
+        (void)posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED);
         const bool was_read = kl_archive_checksum(fd, &bytes, &sum);
 
         (void)kl_explain(&failure, "%s/%s: %s", folder, file->name.text,

@@ -12,7 +12,7 @@ from pathlib import Path
 from three_nodes import PATIENCE_S, Cluster, until
 
 FALLIBLE_RCLONE = Path(__file__).resolve().parent / "backup/fallible_rclone.py"
-NAME_FIELDS = "number until cluster bytes base_bytes from newest base_sum sum attempt".split()
+NAME_FIELDS = "number until cluster bytes base_bytes from newest base_sum sum attempt previous".split()
 
 
 def seconds(text):

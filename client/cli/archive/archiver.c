@@ -76,6 +76,7 @@ void kl_cli_archiver_abandon(struct kl_cli_archiver *a, const char *folder,
 void kl_cli_archiver_problem(struct kl_cli_archiver *a, char out[KL_CLI_REPORTED_TEXT_LEN])
 {
     const uint64_t uploads_fail_us = atomic_load(&a->uploads_fail_us);
+    const uint64_t reads_fail_us = atomic_load(&a->reads_fail_us);
     const char *problem = "";
     uint64_t now_us;
 
@@ -86,13 +87,28 @@ void kl_cli_archiver_problem(struct kl_cli_archiver *a, char out[KL_CLI_REPORTED
     } else if (a->damage.text[0] != '\0') {
         problem =
             "a file of the archive is missing or damaged, and the new chain is not stored yet";
-    } else if (now_us - a->watched_us > OUTAGE_US) {
+    } else if (now_us - a->watched_us > OUTAGE_US ||
+               (reads_fail_us != 0 && now_us - reads_fail_us > OUTAGE_US)) {
         problem = "the destination cannot be read";
     } else if (uploads_fail_us != 0 && now_us - uploads_fail_us > OUTAGE_US) {
         problem = "the destination cannot be written";
     }
     (void)pthread_mutex_unlock(&a->problem_lock);
     (void)snprintf(out, KL_CLI_REPORTED_TEXT_LEN, "%s", problem);
+}
+
+void kl_cli_archiver_log_silence(struct kl_cli_archiver *a, uint64_t *said_us)
+{
+    bool is_silent;
+
+    (void)pthread_mutex_lock(&a->problem_lock);
+    is_silent = kl_os_monotonic_us() - a->watched_us > OUTAGE_US;
+    (void)pthread_mutex_unlock(&a->problem_lock);
+    if (is_silent) {
+        kl_cli_archive_retrying(
+            a->cli, said_us,
+            &(struct kl_why){"the destination has not answered for more than a minute"});
+    }
 }
 
 bool kl_cli_archiver_rest(const struct kl_cli_archiver *a, uint64_t us)

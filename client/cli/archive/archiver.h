@@ -39,10 +39,12 @@ struct kl_cli_archiver {
     const char *destination;
     char spool[KL_DESTINATION_MAX + 1]; /* The directory of spool.h. */
     int spool_fd;
-    uint8_t id[KL_ID_LEN];            /* The id in the name of the destination's marker. */
-    atomic_bool stopping;             /* The threads that check the destination must end. */
-    atomic_bool may_write;            /* The last search for the marker has found it. */
+    uint8_t id[KL_ID_LEN]; /* The id in the name of the destination's marker. */
+    uint32_t place;        /* A hash of the destination's path, which a copy does not share. */
+    atomic_bool stopping;  /* The threads that check the destination must end. */
+    atomic_bool may_write; /* The last search for the marker has found it. */
     _Atomic uint64_t uploads_fail_us; /* A copy of the newest chain's failing_us. */
+    _Atomic uint64_t reads_fail_us;   /* Since when reading a file back fails, or 0. */
     /* The chains, oldest first. Only the main thread changes them, and it holds the lock for that. */
     pthread_mutex_t chains_lock;
     struct kl_cli_chain *chains[KL_CLI_CHAINS_MAX];
@@ -69,6 +71,8 @@ void kl_cli_archiver_abandon(struct kl_cli_archiver *a, const char *folder,
                              const struct kl_why *damage);
 /* Writes why the destination cannot be restored, or "". */
 void kl_cli_archiver_problem(struct kl_cli_archiver *a, char out[KL_CLI_REPORTED_TEXT_LEN]);
+/* Logs a destination that does not answer. The threads that it holds up cannot do that themselves. */
+void kl_cli_archiver_log_silence(struct kl_cli_archiver *a, uint64_t *said_us);
 /* Sleeps. Returns false if the archiver is stopping. */
 bool kl_cli_archiver_rest(const struct kl_cli_archiver *a, uint64_t us);
 
@@ -80,6 +84,8 @@ static inline uint64_t kl_cli_monotonic_s(void)
 /* ---- watch.c ---- */
 /* Finds or creates the marker of a destination that the spool does not know, and sets a->id. */
 bool kl_cli_archiver_meet(struct kl_cli_archiver *a, struct kl_why *why);
+/* Reads the marker, to show that the destination delivers files. */
+bool kl_cli_archiver_read_marker(const struct kl_cli_archiver *a, struct kl_why *why);
 /* Looks for the marker and for the chains' files. Returns false if the marker was not found. */
 bool kl_cli_archiver_watch(struct kl_cli_archiver *a, const struct kl_cli_chain_state *chains,
                            size_t n, struct kl_why *why);

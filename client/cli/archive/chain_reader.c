@@ -37,6 +37,7 @@ void kl_cli_fetch(struct kl_cli_fetch *f)
     char problem[KL_CLI_REPORTED_TEXT_LEN];
     struct kl_cli_mark next;
     struct kl_why label;
+    uint8_t id[KL_ID_LEN];
     void *response = NULL;
 
     kl_cli_archiver_problem(a, problem);
@@ -45,7 +46,10 @@ void kl_cli_fetch(struct kl_cli_fetch *f)
     request.mark = (ProtobufCBinaryData){sizeof f->after.bytes, f->after.bytes};
     request.stored = (ProtobufCBinaryData){f->stored.bytes[0] == 0 ? 0 : sizeof f->stored.bytes,
                                            f->stored.bytes};
-    request.destination_id = (ProtobufCBinaryData){sizeof a->id, a->id};
+    /* A copy of a destination has its marker too, and must not hide the original's dead archiver. */
+    memcpy(id, a->id, sizeof id);
+    kl_put_be32(id, kl_get_be32(id) ^ a->place);
+    request.destination_id = (ProtobufCBinaryData){sizeof id, id};
     request.destination = label.text;
     request.problem = problem;
     f->status = kl_cli_rpc_direct(a->cli, KL_RPC(Cluster, ArchiveRead), &request, NULL,

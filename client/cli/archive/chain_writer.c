@@ -21,7 +21,9 @@ enum {
     CHUNKS_FIRST = 128 << 10,
     CHUNKS_MAX = 64 << 20,
     UPLOAD_US = 4000000, /* The time that a file with chunks should take. */
-    ATTEMPTS_MAX = 3,    /* Each may leave a part of the file behind. */
+    /* Each new name may leave a part of a file behind, so only the first few follow without a pause. */
+    QUICK_ATTEMPTS = 3,
+    NEW_NAME_US = 20000000,
 };
 
 struct writer {
@@ -52,20 +54,28 @@ static void note_upload(struct writer *w, bool ok, const struct kl_why *why)
     kl_cli_chain_unlock(c);
 }
 
-/* Gives the last file another name, because the destination may not let its part be overwritten. */
-static struct kl_archive_expected next_attempt(struct kl_cli_chain *c)
+/* Gives a partly stored file another name, because the destination may not let it be overwritten. Only
+ * a new chain gives the base one. *named_us is the time at which the file got its present name. */
+static void rename_damaged(struct kl_cli_chain *c, struct kl_archive_expected *file,
+                           uint64_t *named_us, const struct kl_why *damage)
 {
-    struct kl_archive_expected file;
+    const bool is_overdue = kl_os_monotonic_us() - *named_us >= NEW_NAME_US;
     struct kl_why ignored; /* After a crash, the file is only uploaded once more. */
 
+    if (strcmp(file->name.text, KL_ARCHIVE_BASE_NAME) == 0) {
+        if (is_overdue) {
+            kl_cli_archiver_abandon(c->archiver, c->state.folder.text, damage);
+        }
+        return;
+    }
     kl_cli_chain_lock(c);
-    if (c->last.attempt < ATTEMPTS_MAX) {
+    if (c->last.attempt < QUICK_ATTEMPTS || is_overdue) {
         c->last.attempt++;
         (void)kl_cli_spool_save(c, &ignored);
+        *file = kl_archive_expected_file(&c->last);
+        *named_us = kl_os_monotonic_us();
     }
-    file = kl_archive_expected_file(&c->last);
     kl_cli_chain_unlock(c);
-    return file;
 }
 
 /* Stores a file of the spool, however long that takes, and removes it there. An upload whose answer was
@@ -77,6 +87,7 @@ static bool upload(struct writer *w, const char *source, struct kl_archive_expec
     struct kl_cli_chain *c = w->chain;
     const struct kl_cli_archiver *a = c->archiver;
     const char *folder = c->state.folder.text;
+    uint64_t named_us = kl_os_monotonic_us();
     struct kl_why why;
     bool ok = false;
 
@@ -90,8 +101,8 @@ static bool upload(struct writer *w, const char *source, struct kl_archive_expec
             continue;
         }
         found = tried ? kl_archive_verify_file(a->destination, folder, &file, &why) : found;
-        if (found == KL_FILE_DAMAGED && strcmp(file.name.text, KL_ARCHIVE_BASE_NAME) != 0) {
-            file = next_attempt(c);
+        if (found == KL_FILE_DAMAGED) {
+            rename_damaged(c, &file, &named_us, &why);
         }
         ok = found == KL_FILE_INTACT ||
              (found != KL_FILE_UNREADABLE &&
@@ -266,7 +277,8 @@ static bool describe_file(const struct kl_cli_chain *c, struct kl_archive_file *
                                      .base_bytes = c->last.base_bytes,
                                      .from_ms = c->from_ms,
                                      .newest_ms = c->groups[0].read.head.until_ms,
-                                     .base_sum = c->last.base_sum};
+                                     .base_sum = c->last.base_sum,
+                                     .previous_ms = c->last.cluster_ms};
     ok = (fd >= 0 && kl_archive_checksum(fd, &file->bytes, &file->sum)) || kl_cli_spool_failed(why);
     if (fd >= 0) {
         (void)close(fd);
@@ -337,6 +349,14 @@ static bool expects_base(const struct kl_cli_chain *c)
     return false;
 }
 
+/* Returns true if a group lags, and the last file does not show it. A restore would then go back to
+ * that group's time without asking. */
+static bool hides_lag(const struct kl_cli_chain *c)
+{
+    return c->last.newest_ms < c->last.until_ms + KL_ARCHIVE_LAGGING_MS &&
+           c->groups[0].read.head.until_ms >= shared_until(c) + KL_ARCHIVE_LAGGING_MS;
+}
+
 static bool is_due(const struct writer *w, bool is_first)
 {
     const struct kl_cli_chain *c = w->chain;
@@ -349,7 +369,8 @@ static bool is_due(const struct writer *w, bool is_first)
     if (!has_news(c) || (!c->has_read && !c->state.ended && c->pending_bytes == 0)) {
         return false;
     }
-    if (c->state.ended || c->flushing || c->pending_bytes >= FILE_BYTES) {
+    if (c->state.ended || c->flushing || c->pending_bytes >= FILE_BYTES ||
+        (lacks_marks && hides_lag(c))) {
         return true;
     }
     if (is_first || has_bases(c)) {

@@ -12,10 +12,13 @@
 enum {
     TICK_US = 200000,
     LIST_S = 600,
+    LIST_AGAIN_S = 30, /* After a listing that lacks a file. */
     FAILING_S = 15,
     READ_BACK_S = 12 * 3600,
     READ_BYTES_PER_US = 32, /* The rate at which files are read back. */
     DAMAGED_MAX = 16,
+    READ_TRIES = 4,
+    REFUSALS_MAX = 2, /* One chain that cannot be removed must not keep all later ones. */
 };
 
 struct inspector {
@@ -23,8 +26,11 @@ struct inspector {
     struct kl_cli_chain_state current;
     uint64_t listed_s, expired_s, next_read_s; /* 0 = that work is due. */
     uint64_t listed_number;                    /* The last stored file at the previous listing. */
+    bool lacks_file;                           /* That listing had a gap. */
     struct kl_archive_catalog reading;         /* The chain that is being read back. */
     size_t reading_at;                         /* 0 is the base, and 1 the first file. */
+    unsigned failed_reads;    /* How often that file has failed while the marker could be read. */
+    uint64_t refused_pause_s; /* The additional pause after a round in which a removal failed. */
     /* Successors of expired chains whose contents were found to be damaged, and the last intact one. */
     struct kl_archive_name damaged[DAMAGED_MAX], intact;
     size_t damaged_n;
@@ -89,17 +95,30 @@ static void look_for_gaps(struct inspector *in)
     struct kl_archive_catalog catalog = {};
     struct kl_why why;
 
-    if (list_current(in, &catalog)) {
-        const struct kl_archive_chain *c = &catalog.chains[0];
-
-        if ((c->usable_n == 0 ? 0 : c->files[c->usable_n - 1].number) < in->listed_number &&
-            !kl_archive_is_intact(c, &why)) {
-            report_damage(in, &why);
-        }
+    in->lacks_file = list_current(in, &catalog) && !kl_archive_is_intact(&catalog.chains[0], &why);
+    if (in->lacks_file &&
+        catalog.chains[0].files[catalog.chains[0].usable_n].number <= in->listed_number) {
+        report_damage(in, &why);
     }
     kl_archive_catalog_done(&catalog);
     in->listed_number = in->current.stored.number;
     in->listed_s = kl_cli_monotonic_s();
+}
+
+/* Encrypted remotes and file systems with checksums report damage as an error. */
+static enum kl_archive_file_state judge_unreadable(struct inspector *in, struct kl_why *why)
+{
+    struct kl_why ignored;
+
+    in->failed_reads =
+        kl_cli_archiver_read_marker(in->archiver, &ignored) ? in->failed_reads + 1 : 0;
+    if (in->failed_reads < READ_TRIES) {
+        return KL_FILE_UNREADABLE;
+    }
+    (void)kl_explain(why, "%s/%s cannot be read: %s", in->current.folder.text,
+                     kl_archive_expected_at(&in->reading.chains[0], in->reading_at).name.text,
+                     why->text);
+    return KL_FILE_DAMAGED;
 }
 
 /* Reads the next file back. */
@@ -113,6 +132,13 @@ static void read_back(struct inspector *in)
         return;
     }
     state = read_file(in, &in->reading.chains[0], in->reading_at, &why);
+    state = state == KL_FILE_UNREADABLE ? judge_unreadable(in, &why) : state;
+    if (state != KL_FILE_UNREADABLE) {
+        in->failed_reads = 0;
+        atomic_store(&in->archiver->reads_fail_us, 0);
+    } else if (atomic_load(&in->archiver->reads_fail_us) == 0) {
+        atomic_store(&in->archiver->reads_fail_us, kl_os_monotonic_us());
+    }
     if (state == KL_FILE_UNREADABLE) {
         say_failure(in, &why);
     } else if (state == KL_FILE_MISSING || state == KL_FILE_DAMAGED) {
@@ -196,17 +222,23 @@ static bool has_expired(struct inspector *in, struct old_chains *o, size_t i, ui
     }
 }
 
-static void remove_chain(const struct inspector *in, const char *folder)
+static bool remove_chain(const struct inspector *in, const struct kl_archive_chain *c)
 {
     struct kl_cli_archiver *a = in->archiver;
+    const char *folder = c->folder.text;
     struct kl_why why;
 
     /* After a long outage, the previous chain can expire before its last file is stored. */
     kl_cli_archiver_abandon(a, folder, NULL);
-    if (!kl_destination_remove(a->destination, folder, &why)) {
+    /* Storage that keeps each file for some time releases the newest last. If that one goes first, a
+     * refusal leaves the chain whole. */
+    if ((c->files_n != 0 &&
+         !kl_destination_remove_file(a->destination, folder,
+                                     kl_archive_expected_at(c, c->files_n).name.text, &why)) ||
+        !kl_destination_remove(a->destination, folder, &why)) {
         kl_cli_archive_log(a->cli, KL_CLI_ARCHIVE_NOTE, "the expired chain %s stays for now: %s",
                            folder, why.text);
-        return;
+        return false;
     }
     kl_cli_archive_log(a->cli, KL_CLI_ARCHIVE_NOTE, "removed the expired chain %s", folder);
     /* The report comes second, because a locked bucket refuses many removals. */
@@ -214,6 +246,27 @@ static void remove_chain(const struct inspector *in, const char *folder)
         kl_cli_archive_log(a->cli, KL_CLI_ARCHIVE_NOTE, "the audit log lacks that removal: %s",
                            kluis_last_error());
     }
+    return true;
+}
+
+/* Each removal first reads a whole successor, so refusals end the round and delay the next. */
+static void remove_chains(struct inspector *in, struct old_chains *o, uint64_t keep_ms)
+{
+    unsigned refusals = 0;
+
+    in->intact.text[0] = '\0';
+    for (size_t i = 0;
+         i < o->catalog.n && refusals < REFUSALS_MAX && !atomic_load(&in->archiver->stopping);
+         i++) {
+        const struct kl_archive_chain *c = &o->catalog.chains[i];
+
+        if (strcmp(c->folder.text, in->current.folder.text) != 0 &&
+            has_expired(in, o, i, keep_ms)) {
+            refusals += !remove_chain(in, c);
+        }
+    }
+    in->refused_pause_s = refusals == 0 ? 0 : 4 * in->refused_pause_s + FAILING_S;
+    in->refused_pause_s = in->refused_pause_s < READ_BACK_S ? in->refused_pause_s : READ_BACK_S;
 }
 
 static void remove_expired(struct inspector *in, uint64_t keep_ms)
@@ -222,7 +275,6 @@ static void remove_expired(struct inspector *in, uint64_t keep_ms)
     const uint64_t own_ms = kl_cli_wall_ms();
     struct old_chains o = {.in = in, .limit_ms = now->calendar_ms - keep_ms, .ok = true};
 
-    in->expired_s = kl_cli_monotonic_s();
     if (keep_ms >= now->calendar_ms || keep_ms >= now->cluster_ms) {
         return;
     }
@@ -241,14 +293,7 @@ static void remove_expired(struct inspector *in, uint64_t keep_ms)
         say_failure(in, &o.why);
     } else {
         kl_archive_catalog_sort(&o.catalog);
-        in->intact.text[0] = '\0';
-        for (size_t i = 0; i < o.catalog.n && !atomic_load(&in->archiver->stopping); i++) {
-            const char *folder = o.catalog.chains[i].folder.text;
-
-            if (strcmp(folder, now->folder.text) != 0 && has_expired(in, &o, i, keep_ms)) {
-                remove_chain(in, folder);
-            }
-        }
+        remove_chains(in, &o, keep_ms);
     }
     kl_archive_catalog_done(&o.catalog);
 }
@@ -276,14 +321,17 @@ static bool step(struct inspector *in)
         in->listed_s = in->listed_s == 0 ? 0 : kl_cli_monotonic_s();
     }
     if (strcmp(chains[n - 1].folder.text, in->current.folder.text) != 0) {
-        in->next_read_s = in->reading_at = 0;
+        in->next_read_s = in->reading_at = in->failed_reads = 0;
     }
     in->current = chains[n - 1];
     if (args->given[KL_OPT_KEEP_FOR] && in->current.calendar_ms != 0 &&
-        (in->expired_s == 0 || kl_cli_monotonic_s() > in->expired_s + expire_s)) {
+        (in->expired_s == 0 ||
+         kl_cli_monotonic_s() > in->expired_s + expire_s + in->refused_pause_s)) {
         remove_expired(in, args->number[KL_OPT_KEEP_FOR]);
+        in->expired_s = kl_cli_monotonic_s();
     } else if (in->current.stored.number != 0 &&
-               (in->listed_s == 0 || kl_cli_monotonic_s() >= in->listed_s + LIST_S)) {
+               (in->listed_s == 0 ||
+                kl_cli_monotonic_s() >= in->listed_s + (in->lacks_file ? LIST_AGAIN_S : LIST_S))) {
         look_for_gaps(in);
     } else if (in->current.settled && kl_cli_monotonic_s() >= in->next_read_s) {
         read_back(in);

@@ -29,6 +29,7 @@ struct run {
     struct kl_archive_name announced; /* The last chain that was logged as stored. */
     bool accepted; /* The cluster has served this process, so no refusal is a mistake of setup. */
     uint64_t tried_s, pause_s; /* The last attempt to start a chain, and the pause after it. */
+    uint64_t said_us;
 };
 
 static void tick(void)
@@ -315,6 +316,7 @@ int kl_cli_archive_run(struct kl_cli *cli)
     while (code == KL_CLI_OK && !kl_cli_job_cancelled(&r.job)) {
         struct kl_cli scratch = kl_cli_scratch(cli);
 
+        kl_cli_archiver_log_silence(&r.a, &r.said_us);
         code = step(&r, &scratch);
         kl_cli_relay_forget(&scratch);
         kl_cli_free_all(&scratch);

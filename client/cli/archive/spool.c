@@ -49,7 +49,7 @@ static void name_directory(struct kl_cli_archiver *a)
     while (len > 1 && a->destination[len - 1] == '/') {
         len--;
     }
-    hash = kl_hash(hash, a->destination, len);
+    a->place = hash = kl_hash(hash, a->destination, len);
     /* In a directory of its own, a service can get another user id at each start. */
     if (stat(kl_os_temporary_dir(), &shared) == 0 && (shared.st_mode & S_IWOTH) != 0) {
         hash ^= geteuid();
@@ -219,6 +219,7 @@ static const struct {
     NUMBER("last.base_sum", last.base_sum),
     NUMBER("last.sum", last.sum),
     NUMBER("last.attempt", last.attempt),
+    NUMBER("last.previous", last.previous_ms),
     NUMBER("pending", pending_bytes),
     NUMBER("from", from_ms),
     NUMBER("written", written_ms),

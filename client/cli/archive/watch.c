@@ -25,6 +25,23 @@ static struct kl_archive_name marker_name(const uint8_t id[KL_ID_LEN])
     return name;
 }
 
+bool kl_cli_archiver_read_marker(const struct kl_cli_archiver *a, struct kl_why *why)
+{
+    const struct kl_archive_name name = marker_name(a->id);
+    int64_t bytes = 0;
+    bool ok;
+    int fd = -1;
+
+    if (!kl_destination_size(a->destination, "", name.text, &bytes, why) ||
+        !kl_destination_get(a->destination, "", name.text, &fd, why)) {
+        return false;
+    }
+    ok = lseek(fd, 0, SEEK_END) == bytes ||
+         kl_explain(why, "the destination did not deliver all of %s", name.text);
+    (void)close(fd);
+    return ok;
+}
+
 /* ---- a destination that the spool does not know ---- */
 
 /* Keeps the first marker in the order of names. Two archivers may have created one at the same time. */
@@ -46,36 +63,30 @@ static bool create_marker(struct kl_cli_archiver *a, struct kl_why *why)
 {
     static const char text[] =
         "This file marks the destination of a kluis archive. Do not remove it.\n";
-    struct kl_archive_expected marker = {};
     char source[sizeof a->spool + 8];
-    struct kl_why failure = {""};
+    struct kl_why ignored;
     bool ok;
     int fd;
 
     (void)snprintf(source, sizeof source, "%s/new", a->spool);
-    fd = open(source, O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    ok = fd >= 0 && kl_os_random(a->id, sizeof a->id) && kl_os_write_all(fd, kl_bytes_str(text)) &&
-         kl_archive_checksum(fd, &marker.bytes, &marker.sum);
+    fd = open(source, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    ok = fd >= 0 && kl_os_random(a->id, sizeof a->id) && kl_os_write_all(fd, kl_bytes_str(text));
     if ((fd >= 0 && close(fd) != 0) || !ok) {
         return kl_cli_spool_failed(why);
     }
-    marker.name = marker_name(a->id);
-    ok = kl_destination_put(a->destination, "", marker.name.text, source, &failure);
+    ok = kl_destination_put(a->destination, "", marker_name(a->id).text, source, why) ||
+         kl_cli_archiver_read_marker(a, &ignored);
     (void)unlink(source);
-    if (kl_archive_verify_file(a->destination, "", &marker, why) == KL_FILE_INTACT) {
-        return true;
-    }
-    return ok ? kl_explain(why, "cannot read a file back, which on S3 needs GetObject: %s",
-                           why->text)
-              : kl_explain(
-                    why,
-                    "cannot write a file, which on S3 needs an existing bucket and PutObject: %s",
-                    failure.text);
+    return ok ||
+           kl_explain(why,
+                      "cannot write a file, which on S3 needs an existing bucket and PutObject: %s",
+                      why->text);
 }
 
 bool kl_cli_archiver_meet(struct kl_cli_archiver *a, struct kl_why *why)
 {
     struct kl_archive_name first = {""};
+    int64_t bytes = 0;
 
     if (!kl_destination_check(a->destination, why)) {
         return false;
@@ -84,10 +95,24 @@ bool kl_cli_archiver_meet(struct kl_cli_archiver *a, struct kl_why *why)
         return kl_explain(why, "cannot list the files, which on S3 needs ListBucket: %s",
                           why->text);
     }
-    return (first.text[0] != '\0'
-                ? kl_hex_decode(first.text + MARKER_AT_ID, a->id, sizeof a->id) == KL_OK
-                : create_marker(a, why)) &&
-           kl_cli_spool_remember(a, why);
+    if (first.text[0] != '\0'
+            ? kl_hex_decode(first.text + MARKER_AT_ID, a->id, sizeof a->id) != KL_OK
+            : !create_marker(a, why)) {
+        return false;
+    }
+    if (!kl_cli_archiver_read_marker(a, why)) {
+        return kl_explain(why, "cannot read a file back, which on S3 needs GetObject: %s",
+                          why->text);
+    }
+    /* After a failed upload, the archiver must learn whether the file exists. */
+    if (!kl_destination_size(a->destination, KL_ARCHIVE_CLUSTER_PREFIX "none", KL_ARCHIVE_BASE_NAME,
+                             &bytes, why)) {
+        return kl_explain(why,
+                          "cannot ask for a missing file, which on S3 needs ListBucket without a "
+                          "condition on the prefix: %s",
+                          why->text);
+    }
+    return kl_cli_spool_remember(a, why);
 }
 
 /* ---- watching ---- */

@@ -3,6 +3,7 @@
 outage       Every call fails.
 lost-answer  The next upload is stored, and reported as failed.
 torn-upload  The next upload of a numbered file stores half of it, and fails.
+torn-base    The same for the next upload of a base.
 late-listing A listing omits the files of the last 15 s.
 
 A name can always be written only once.
@@ -28,7 +29,7 @@ def upload(source, target):
     if target.exists():
         sys.exit("Failed to copyto: the name can be written only once")
     data = source.read_bytes()
-    torn = target.suffix == ".segments" and happens_once("torn-upload")
+    torn = happens_once({".segments": "torn-upload", "base": "torn-base"}.get(target.suffix or target.name))
     target.parent.mkdir(parents=True, exist_ok=True)
     part = Path(f"part-{os.getpid()}")
     part.write_bytes(data[:len(data) // 2] if torn else data)

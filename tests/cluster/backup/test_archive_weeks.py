@@ -78,7 +78,7 @@ def keep_needs_clocks_that_agree(c):
 
 def a_chain_that_stays_does_not_keep_later_ones(c):
     first, second, *_ = (row["folder"] for row in c.periods())
-    obstacle = Path("archive", first, "folder.part")
+    obstacle = Path("archive", first, ".folder.part")
     obstacle.mkdir()
     c.start_archiver("--keep", "2s")
     until("the removal", lambda: f"removed the expired chain {second}" in c.said())

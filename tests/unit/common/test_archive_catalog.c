@@ -245,3 +245,36 @@ TEST(archive_catalog, the_last_copy_of_a_silent_group_does_not_expire)
     CHECK(has_expired(&catalog, 100, 955, 955));
     kl_archive_catalog_done(&catalog);
 }
+
+/* The digit N is file N of one archiver, and the Nth letter is file N of another. */
+static size_t usable_of_two_archivers(const char *files)
+{
+    struct kl_archive_catalog catalog = {.n = 0};
+
+    add_name(&catalog, 1, 100, "base");
+    for (const char *p = files; *p != '\0'; p++) {
+        const bool is_second = *p >= 'a';
+        const uint64_t n = (uint64_t)(*p - (is_second ? 'a' - 1 : '0'));
+        const struct kl_archive_file file = {.number = n,
+                                             .until_ms = 100000,
+                                             .cluster_ms = 10 * n + is_second,
+                                             .bytes = 1,
+                                             .base_bytes = 1,
+                                             .sum = 1,
+                                             .previous_ms = 10 * (n - 1) + (is_second && n > 2)};
+
+        add_name(&catalog, 1, 100, kl_archive_file_name(&file).text);
+    }
+    kl_archive_catalog_sort(&catalog);
+    const size_t usable_n = catalog.chains[0].usable_n;
+
+    kl_archive_catalog_done(&catalog);
+    return usable_n;
+}
+
+TEST(archive_catalog, a_second_archiver_hides_no_missing_file)
+{
+    CHECK_EQ(usable_of_two_archivers("1234bc"), 6);
+    CHECK_EQ(usable_of_two_archivers("124bc"), 4);
+    CHECK_EQ(usable_of_two_archivers("1234c"), 3);
+}
