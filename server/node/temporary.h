@@ -3,7 +3,7 @@
  * disturb that cluster. `kluisd restore --temporary` marks all other nodes as removed, so the node
  * has no address to dial or to give to a client, and writes the file DATA_DIR/temporary. With that
  * file, the node has no peer listener, adds no node, allows no webhook destination, and runs no
- * scheduled backup, purge or lifetime action. An HSM needs no rule, because a running node creates
+ * scheduled backup, purge or lifetime action. It signs tokens with keys of its own. An HSM needs no rule, because a running node creates
  * only session objects in it (server/hsm/keys.h).
  */
 #ifndef KL_NODE_TEMPORARY_H

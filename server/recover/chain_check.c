@@ -1,6 +1,7 @@
 /* Implements chain_check.h. */
 #include "server/recover/chain_check.h"
 
+#include "common/archive/verify.h"
 #include "common/names.h"
 
 #include <unistd.h>
@@ -281,6 +282,20 @@ static enum kl_status check_contents(struct check *c, const struct kl_archive_fi
     return st == KL_OK ? check_end(c, file) : st;
 }
 
+static bool open_file(const struct kl_checked_chain *chain, const struct kl_archive_file *file,
+                      int *fd, struct kl_why *why)
+{
+    const struct kl_archive_expected expected = kl_archive_expected_file(file);
+    const char *folder = chain->listed->folder.text;
+
+    if (chain->undelivered.text[0] != '\0' &&
+        kl_archive_look_for(chain->directory, folder, &expected, why) != KL_FILE_UNCHECKED) {
+        return kl_explain(why, "%s/%s cannot be downloaded to TMPDIR: %s", folder,
+                          expected.name.text, chain->undelivered.text);
+    }
+    return kl_destination_get(chain->directory, folder, expected.name.text, fd, why);
+}
+
 /* Leaves the runs as they were if the file is not valid. */
 static enum kl_status check_file(struct kl_checked_chain *chain, struct kl_why *why)
 {
@@ -296,8 +311,8 @@ static enum kl_status check_file(struct kl_checked_chain *chain, struct kl_why *
 
     chain->runs = KL_BUF(SIZE_MAX);
     st = before.len == 0 ? KL_OK : kl_buf_put(&chain->runs, before.ptr, before.len);
-    if (st == KL_OK && !kl_destination_get(chain->directory, folder, name.text, &fd, why)) {
-        st = KL_IO;
+    if (st == KL_OK && !open_file(chain, file, &fd, why)) {
+        st = chain->undelivered.text[0] == '\0' ? KL_IO : KL_UNAVAILABLE;
     } else if (st != KL_OK || (st = check_contents(&c, file, fd)) != KL_OK) {
         (void)kl_explain(why, "%s/%s %s", folder, name.text,
                          c.problem != NULL ? c.problem : describe(st));

@@ -28,6 +28,8 @@ struct kl_checked_chain {
     uint8_t id[KL_ID_LEN];
     size_t files_n;     /* The number of files that were found to be intact. */
     struct kl_buf runs; /* An array of struct kl_archive_run. */
+    /* Why the download of some files failed, or "". The check of such a file gives KL_UNAVAILABLE. */
+    struct kl_why undelivered;
     /* The groups that were active at the end of the first of those files, and of the last. */
     bool active_first[KL_GROUPS_MAX], active_last[KL_GROUPS_MAX];
 };

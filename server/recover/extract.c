@@ -90,11 +90,13 @@ static void explain_absence(struct kl_extraction *x)
     struct kl_scratch_cluster *later = x->restored.later.state;
     Kluis__Store__VaultRecord *successor = NULL;
 
-    (void)kl_explain(&x->why,
-                     "there is no vault %s at %s; check the name, or choose a time before its "
-                     "purge, with --to for an archive or with an older cluster backup; kluis audit "
-                     "search --vault-name %s --operation VaultDelete VaultPurge shows those times",
-                     name, kl_exact_time(x->restored.state->groups[0].head.time_ms).text, name);
+    (void)kl_explain(
+        &x->why,
+        "there is no vault %s at %s; check the name, or choose a time before its "
+        "purge, with --to for an archive or with an older cluster backup; kluis audit "
+        "search --vault-name %s --operation VaultDelete VaultPurge shows those times; for a lost "
+        "region, give --to the start of the partial period that kluis archive list shows",
+        name, kl_exact_time(x->restored.state->groups[0].head.time_ms).text, name);
     if (later != NULL && find(x, later, &successor) == KL_OK) {
         (void)kl_explain(&x->why, "%s; a vault with this name was created later, at %s",
                          x->why.text, kl_exact_time(successor->created_ms).text);
@@ -113,6 +115,14 @@ static enum kl_status exists(struct kl_extraction *x)
 {
     (void)kl_explain(&x->why, "%s already exists; use --force to replace it", x->file);
     return KL_ALREADY_EXISTS;
+}
+
+static bool is_same_file(const char *path, const struct stat *file)
+{
+    struct stat info;
+
+    return path != NULL && stat(path, &info) == 0 && info.st_dev == file->st_dev &&
+           info.st_ino == file->st_ino;
 }
 
 /* Finds the name that the file will get, and creates its work file. */
@@ -142,12 +152,21 @@ static enum kl_status open_file(struct kl_extraction *x, char target[PATH_MAX],
 }
 
 /* Tries the file, because reading the archive can take a long time. */
-static enum kl_status check_file(struct kl_extraction *x)
+static enum kl_status check_file(struct kl_extraction *x, const struct kl_config *config)
 {
     struct kl_work_file work;
     char target[PATH_MAX];
-    const enum kl_status st = open_file(x, target, &work);
+    struct stat there;
+    enum kl_status st;
 
+    if (stat(x->file, &there) == 0 &&
+        (is_same_file(config->seal_file, &there) || is_same_file(x->source.from, &there) ||
+         is_same_file(x->config_path, &there))) {
+        (void)kl_explain(
+            &x->why, "--file names the seal, the source or the configuration; give another name");
+        return KL_INVALID_ARGUMENT;
+    }
+    st = open_file(x, target, &work);
     if (st == KL_OK) {
         kl_work_file_discard(&work);
     }
@@ -260,7 +279,7 @@ static int run(struct kl_extraction *x, struct kl_config *config)
     if (x->seal_file != NULL) {
         (void)snprintf(config->seal_file, sizeof config->seal_file, "%s", x->seal_file);
     }
-    st = check_file(x);
+    st = check_file(x, config);
     if (st != KL_OK) {
         return fail(exit_of(st), x->why.text);
     }

@@ -113,14 +113,36 @@ static bool name_is_taken_later(struct kl_extraction *x)
            kl_core_claim(&metadata, &x->arena, x->vault->name, &claim) == KL_OK;
 }
 
+/* Returns true if the vault is live in the newest state that could be read. Its last withdrawals are then
+ * unknown. */
+static bool is_live_at_end(struct kl_extraction *x)
+{
+    struct kl_scratch_cluster *later = x->restored.later.state;
+    Kluis__Store__ClaimRecord *claim = NULL;
+    Kluis__Store__VaultRecord *vault = NULL;
+    struct kl_view view;
+
+    if (later == NULL) {
+        return x->vault->deleted_ms == 0;
+    }
+    return kl_scratch_view(later, 0, &view) == KL_OK &&
+           kl_core_claim(&view, &x->arena, x->vault->name, &claim) == KL_OK &&
+           kl_bytes_eq(kl_bytes_of(claim->vault_id.data, claim->vault_id.len),
+                       kl_vault_claim_id(x->vault)) &&
+           claim->group < KL_GROUPS_MAX && later->groups[claim->group].present &&
+           kl_scratch_view(later, (uint16_t)claim->group, &view) == KL_OK &&
+           kl_core_vault(&view, &x->arena, x->vault->name, KL_WANT_LIVE, &vault) == KL_OK;
+}
+
 static void add_restore(struct listing *l)
 {
     struct kl_extraction *x = l->x;
 
     if (x->new_key) {
         add(l,
-            "\nImport the key of the file, with proof of the cluster's present seal in the file "
-            "proof:\n"
+            "\nWrite the output of kluisd --operator-token SEAL, with the cluster's present seal, "
+            "to the\n"
+            "file proof. Then import the key of the backup:\n"
             "kluis operator import-recovery --proof-file proof --file ",
             x->file);
         if (x->seal_file != NULL) {
@@ -132,8 +154,14 @@ static void add_restore(struct listing *l)
         add(l, "\n", NULL);
     }
     add(l,
-        "\nRestore the vault, with the access policies and the firewall of the file:\n"
-        "kluis vault restore --with-access --file ",
+        is_live_at_end(x)
+            ? "\nThe source ends before the vault's deletion, so access may have been withdrawn "
+              "since.\n"
+              "If the restore asks for --with-access, first look for such withdrawals in the audit "
+              "log:\n"
+              "kluis vault restore --file "
+            : "\nRestore the vault, with the access policies and the firewall of the file:\n"
+              "kluis vault restore --with-access --file ",
         x->file);
     add(l, "\n", NULL);
     if (name_is_taken_later(x)) {

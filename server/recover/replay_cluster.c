@@ -2,6 +2,7 @@
 #include "server/recover/replay_cluster.h"
 
 #include "common/alloc.h"
+#include "common/os/os.h"
 #include "server/core/records/store_keys.h"
 #include "server/core/topology.h"
 #include "server/recover/settle_moves.h"
@@ -9,6 +10,22 @@
 #define GROUP_STATE(name) KLUIS__STORE__TOPOLOGY_GROUP__STATE__##name
 
 /* ---- the chains ---- */
+
+/* Returns true if at least the base has arrived, because an earlier time needs no later file. */
+static bool download(struct kl_open_archive *archive, const struct kl_archive_chain *listed,
+                     struct kl_why *why)
+{
+    struct kl_scratch_dir *to = &archive->downloads;
+    struct kl_why ignored;
+    int64_t bytes = -1;
+
+    why->text[0] = '\0';
+    return (to->path[0] != '\0' || kl_scratch_dir_create(to, why)) &&
+           (kl_destination_download(archive->from, listed->folder.text, to->path, why) ||
+            (kl_destination_size(to->path, listed->folder.text, KL_ARCHIVE_BASE_NAME, &bytes,
+                                 &ignored) &&
+             (uint64_t)bytes == listed->base_bytes));
+}
 
 enum kl_status kl_open_archive_chain(struct kl_open_archive *archive,
                                      const struct kl_archive_chain *listed,
@@ -27,10 +44,11 @@ enum kl_status kl_open_archive_chain(struct kl_open_archive *archive,
     if (listed->usable_n == 0 && !kl_archive_is_intact(listed, why)) {
         return KL_BLOB_TRUNCATED;
     }
-    if (remote && chain->listed == NULL &&
-        ((archive->downloads.path[0] == '\0' && !kl_scratch_dir_create(&archive->downloads, why)) ||
-         !kl_destination_download(archive->from, listed->folder.text, archive->downloads.path,
-                                  why))) {
+    if (remote && chain->listed == NULL && !download(archive, listed, &chain->undelivered)) {
+        (void)kl_explain(
+            why,
+            "cannot download the chain to %s: %s; if that is full, set TMPDIR to another directory",
+            kl_os_temporary_dir(), chain->undelivered.text);
         return KL_IO;
     }
     chain->directory = remote ? archive->downloads.path : archive->from;
@@ -63,7 +81,7 @@ static enum kl_status open_intact(struct kl_open_archive *archive,
     if (st == KL_OK) {
         st = kl_check_archive_chain(*out, listed->usable_n, why);
     }
-    return st == KL_IO || st == KL_NO_MEMORY ? st : KL_OK;
+    return st == KL_IO || st == KL_NO_MEMORY || st == KL_UNAVAILABLE ? st : KL_OK;
 }
 
 enum kl_status kl_cluster_replay_find(struct kl_cluster_replay *r, uint16_t group,
@@ -197,6 +215,8 @@ enum kl_status kl_cluster_replay_finish(struct kl_cluster_replay *r, struct kl_b
     if (st == KL_OK && returns.len != 0) {
         st = replay_vault_groups(r, kl_buf_bytes(&returns), why);
     }
+    /* Settling hides the vaults that it fences, and shows those that it activates. Both need their keys. */
+    st = st == KL_OK ? kl_archive_keys_supply(&r->archive->keys, r->into) : st;
     if (st == KL_OK && (st = kl_moves_settle(r->into, kl_buf_bytes(&returns), notes)) == KL_OK &&
         (st = retire_missing(r->into)) == KL_OK) {
         st = kl_archive_keys_supply(&r->archive->keys, r->into);
@@ -257,6 +277,7 @@ enum kl_status kl_watch_later_entries(struct kl_open_archive *archive,
 
         if (may_continue(listed, chain, state->groups[0].head.time_ms)) {
             st = open_intact(archive, listed, &checked, why);
+            st = st == KL_UNAVAILABLE ? KL_OK : st; /* The caller reports what it has not seen. */
         }
         if (st == KL_OK && checked != NULL && checked->files_n != 0) {
             r.chain = checked;

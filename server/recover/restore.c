@@ -10,6 +10,7 @@
 #include "server/core/level.h"
 #include "server/core/records/feed.h"
 #include "server/core/records/store_keys.h"
+#include "server/identity/metadata.h"
 #include "server/node/checks/system.h"
 #include "server/node/cluster_file.h"
 #include "server/node/datadir.h"
@@ -407,6 +408,17 @@ static enum kl_status put_record(struct target *t, struct kl_bytes key, struct k
 
 /* ---- groups ---- */
 
+/* A temporary node makes token keys of its own, so that the real cluster refuses its tokens. */
+static bool is_token_key(struct kl_bytes key)
+{
+    const struct kl_key signing = kl_key_item(kl_metadata_id(), KL_ITEM_KEY, "sign/");
+    const struct kl_key tickets = kl_key_item(kl_metadata_id(), KL_ITEM_KEY, "tickets");
+
+    /* A name in a key ends with a zero byte. */
+    return kl_bytes_eq(key, kl_key_bytes(&tickets)) ||
+           (key.len > signing.len && memcmp(key.ptr, signing.bytes, signing.len - 1) == 0);
+}
+
 static enum kl_status read_records(struct target *t)
 {
     struct restore *r = t->r;
@@ -419,7 +431,8 @@ static enum kl_status read_records(struct target *t)
         if (st != KL_OK) {
             break;
         }
-        if (kl_backup_leaves_out(key) || !kl_restore_warnings_note(&r->warnings, key, value)) {
+        if (kl_backup_leaves_out(key) || (r->temporary && is_token_key(key)) ||
+            !kl_restore_warnings_note(&r->warnings, key, value)) {
             continue;
         }
         t->records++;

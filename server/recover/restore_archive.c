@@ -129,6 +129,20 @@ static void suggest_time(struct search *s, uint64_t reached_ms, uint64_t limit_m
     }
 }
 
+/* Returns true if the names of a chain claim the time, although no chain was chosen for it. */
+static bool was_skipped(const struct search *s)
+{
+    const struct kl_archive_catalog *catalog = &s->archive.catalog;
+
+    for (size_t i = 0; s->listed == NULL && i < catalog->n; i++) {
+        if (strcmp(catalog->chains[i].cluster, s->cluster) == 0 &&
+            kl_archive_files_for_metadata(&catalog->chains[i], s->to_ms) != 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static bool choose_chain(struct search *s)
 {
     const struct kl_archive_catalog *catalog = &s->archive.catalog;
@@ -150,8 +164,9 @@ static bool choose_chain(struct search *s)
                           s->source->cluster_option, rival->folder.text);
     }
     if (s->listed == NULL || kl_archive_files_for_metadata(s->listed, s->to_ms) == 0) {
-        (void)kl_explain(&s->why, "--to: no period of the archive contains %s",
-                         kl_exact_time(s->to_ms).text);
+        (void)kl_explain(&s->why, "--to: no period of the archive contains %s%s",
+                         kl_exact_time(s->to_ms).text,
+                         was_skipped(s) ? ", because wrong clocks jumped over that time" : "");
         s->listed = NULL;
         suggest_time(s, 0, s->to_ms, "");
         return false;
@@ -171,10 +186,10 @@ static enum kl_status chain_failed(struct search *s, enum kl_status st, size_t f
     if (st == KL_CRYPTO) {
         (void)kl_explain(&s->why, "%s; this period needs the seal %s", s->why.text, intact.seal);
         suggest_time(s, 0, before_ms, intact.seal);
-    } else if (st >= KL_BLOB_MALFORMED && st <= KL_BLOB_KIND) {
+    } else if ((st >= KL_BLOB_MALFORMED && st <= KL_BLOB_KIND) || st == KL_UNAVAILABLE) {
         suggest_time(s, kl_archive_last_time(&intact, s->to_ms), before_ms, "");
     }
-    return st;
+    return st == KL_UNAVAILABLE ? KL_IO : st;
 }
 
 /* Obtains the seal, and opens the keys of the chosen chain with it. */
@@ -211,7 +226,7 @@ static enum kl_status check_chain(struct search *s)
     }
     st = kl_check_archive_chain(s->replay.chain, files_n != 0 ? files_n : SIZE_MAX, &s->why);
     /* Files after the time can only add groups that fall short without them. */
-    if (st != KL_OK && st != KL_IO && files_n == 0 && to_ms != NEWEST &&
+    if (st != KL_OK && st != KL_IO && st != KL_UNAVAILABLE && files_n == 0 && to_ms != NEWEST &&
         s->replay.chain->files_n >= kl_archive_files_for_metadata(s->listed, to_ms)) {
         (void)printf("%s\n", s->why.text);
         return KL_OK;
@@ -342,6 +357,25 @@ static void show_reached(const struct search *s)
     }
 }
 
+/* The chains from before a reseal cannot be opened, but may have the vaults of a lost region. */
+static void mention_earlier_seal(const struct search *s)
+{
+    const struct kl_archive_catalog *catalog = &s->archive.catalog;
+
+    for (size_t i = (size_t)(s->listed - catalog->chains); i-- > 0;) {
+        const struct kl_archive_chain *c = &catalog->chains[i];
+        const uint64_t last_ms = kl_archive_last_time(c, s->listed->start_ms);
+
+        if (strcmp(c->cluster, s->cluster) == 0 && strcmp(c->seal, s->listed->seal) != 0 &&
+            last_ms != 0) {
+            (void)printf("a vault that is left out may be in an earlier chain; give kluisd "
+                         "extract-vault the seal %s and --to %s\n",
+                         c->seal, kl_exact_time(last_ms).text);
+            return;
+        }
+    }
+}
+
 static enum kl_status replay_chosen(struct search *s)
 {
     struct kl_buf notes = KL_BUF(SIZE_MAX);
@@ -364,6 +398,9 @@ static enum kl_status replay_chosen(struct search *s)
     st = kl_cluster_replay_finish(&s->replay, &notes, &s->why);
     if (st == KL_OK) {
         (void)printf("%.*s", (int)notes.len, notes.len == 0 ? "" : (const char *)notes.ptr);
+        if (s->source->newest_per_group) {
+            mention_earlier_seal(s);
+        }
         show_reached(s);
     }
     kl_buf_wipe(&notes);
@@ -440,6 +477,19 @@ static enum kl_status read_later(struct search *s, struct kl_later_history *late
     return KL_OK;
 }
 
+/* Notes what may follow the last entry that was read, and may have withdrawn access. */
+static void note_continuation(const struct kl_archive_catalog *catalog, const char *cluster,
+                              struct kl_why *unread)
+{
+    const char *newest = catalog->chains[catalog->n - 1].cluster;
+
+    if (kl_archive_ends_cleanly(kl_archive_newest(catalog, cluster), unread) &&
+        strcmp(newest, cluster) != 0) {
+        (void)kl_explain(unread, "the newer cluster %s may have been restored from this one",
+                         newest);
+    }
+}
+
 static enum kl_status restore(struct search *s, const struct kl_config *config,
                               struct kl_restored_state *out)
 {
@@ -474,6 +524,7 @@ static enum kl_status restore(struct search *s, const struct kl_config *config,
     is_newest =
         s->to_ms == NEWEST && s->listed == kl_archive_newest(&s->archive.catalog, s->cluster);
     st = replay_chosen(s);
+    note_continuation(&s->archive.catalog, s->cluster, &out->later.unread);
     return st == KL_OK && !is_newest ? read_later(s, &out->later) : st;
 }
 

@@ -1,6 +1,6 @@
 /*
  * A temporary directory for a restore. It holds purged data, which nothing would shred, so a child
- * process removes it even if this process is killed.
+ * process removes it even if this process is killed. If both are, the next restore removes it.
  */
 #ifndef KL_RECOVER_SCRATCH_DIR_H
 #define KL_RECOVER_SCRATCH_DIR_H
@@ -12,7 +12,7 @@
 struct kl_scratch_dir {
     char path[KL_DESTINATION_MAX + 1]; /* Empty while there is no directory. */
     pid_t cleaner;
-    int cleaner_fd;
+    int cleaner_fd, lock_fd;
 };
 
 /* Creates the directory in $TMPDIR. `dir` must be zeroed. */

@@ -294,11 +294,11 @@ static enum kl_status fence(const struct dossier *d, struct kl_copy *f, bool dis
         return st;
     }
     if (!discards) {
-        return kl_buf_printf(
-            d->out,
-            "group %u has another vault named %s, which is fenced; see kluis vault "
-            "list-copies\n",
-            (unsigned)f->group, f->vault);
+        return kl_buf_printf(d->out,
+                             "group %u has a vault %s that no longer owns the name, which is "
+                             "fenced; see kluis vault "
+                             "list-copies\n",
+                             (unsigned)f->group, f->vault);
     }
     op.action = KLUIS__LOG__COPY_STEP__ACTION__DISCARD;
     op.claim_id.len = 0; /* The name stays in use. */
@@ -413,16 +413,28 @@ static enum kl_status note_if_missing(const struct dossier *d)
                                d->claim->vault, (unsigned)d->claim->owner);
 }
 
+/* Returns true if a lagging group serves a vault whose name the metadata group has released since. */
+static bool was_purged(const struct dossier *d, const struct kl_copy *f)
+{
+    const struct kl_scratch_group *groups = d->cluster->groups;
+
+    return d->claim == NULL &&
+           groups[f->group].head.time_ms + KL_CLOCK_AGREE_MS < groups[0].head.time_ms;
+}
+
 static enum kl_status settle_name(const struct dossier *d)
 {
     const struct kl_copy *owner = NULL;
     enum kl_status st = end_moves(d);
 
     for (const struct kl_copy *f = d->facts; f != d->end; f++) {
-        owner = is_served(f) && (owner == NULL || is_better(d, f, owner)) ? f : owner;
+        owner = is_served(f) && !was_purged(d, f) && (owner == NULL || is_better(d, f, owner))
+                    ? f
+                    : owner;
     }
     for (struct kl_copy *f = d->facts; st == KL_OK && f != d->end; f++) {
-        st = is_served(f) && f != owner ? fence(d, f, same_vault(f, owner)) : KL_OK;
+        st =
+            is_served(f) && f != owner ? fence(d, f, owner != NULL && same_vault(f, owner)) : KL_OK;
     }
     if (st != KL_OK) {
         return st;

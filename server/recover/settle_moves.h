@@ -7,7 +7,8 @@
  * - Otherwise the vault returns to the source. If that has deleted its copy, the source is replayed
  *   again, with the step that deleted it replaced.
  * - Of several groups that serve a vault, the one with the highest rank keeps it.
- * - Of several vaults with one name, all but the claimed one are fenced.
+ * - Of several vaults with one name, all but the claimed one are fenced. So is a lagging group's copy
+ *   of a vault that was purged.
  *
  * Below feature level 16 these functions do nothing; no archive has a switch at those levels.
  */

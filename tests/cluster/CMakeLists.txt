@@ -107,7 +107,8 @@ foreach(script
     access/revoked_tokens
     audit/audit_copies audit/audit_disk audit/audit_history audit/audit_pages audit/audit_repeats
     audit/audit_search
-    backup/archive backup/archive_given_up backup/archive_moves backup/later_recovery
+    backup/archive backup/archive_given_up backup/archive_lagging backup/archive_moves
+    backup/archive_storage backup/later_recovery
     backup/backup_status backup/last_copy backup/lost_reseal backup/names backup/rebuild backup/restores
     backup/rollback backup/rollback_model backup/withdrawals
     backup/extract_vault backup/purged_vaults

@@ -178,6 +178,19 @@ enum kl_status kl_keyring_add_geography(Kluis__Store__KeyringRecord *record, str
     return st;
 }
 
+enum kl_status kl_keyring_follow_geography(Kluis__Store__KeyringRecord *record,
+                                           const Kluis__Store__KeyringRecord *later,
+                                           uint64_t now_ms)
+{
+    const struct kl_bytes id = view(later->geography_root_id);
+    enum kl_status st = has_geography(record, id) ? KL_ALREADY_EXISTS : set_aside(record, now_ms);
+
+    st = st == KL_OK ? kl_ring_copy(id, &record->geography_root_id) : st;
+    return st == KL_OK
+               ? kl_ring_copy(view(later->wrapped_geography_root), &record->wrapped_geography_root)
+               : st;
+}
+
 /* Appends an id to a repeated field. If the field has `max` ids, the oldest is dropped. */
 static enum kl_status remember(ProtobufCBinaryData **field, size_t *n, size_t max,
                                struct kl_bytes id)

@@ -24,6 +24,10 @@ KL_MUST_USE enum kl_status kl_keyring_add_geography(Kluis__Store__KeyringRecord 
                                                     struct kl_seal *seal,
                                                     const struct kl_entropy *entropy,
                                                     const uint8_t *key, uint64_t now_ms);
+/* Does the same with the current backup key of a later record, which must have the same seal. */
+KL_MUST_USE enum kl_status kl_keyring_follow_geography(Kluis__Store__KeyringRecord *record,
+                                                       const Kluis__Store__KeyringRecord *later,
+                                                       uint64_t now_ms);
 /* Retires an older backup key. Returns KL_NOT_FOUND if no older key has that id. */
 KL_MUST_USE enum kl_status kl_keyring_drop_geography(Kluis__Store__KeyringRecord *record,
                                                      struct kl_bytes id);

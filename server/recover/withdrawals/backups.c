@@ -117,15 +117,12 @@ static void purge(const struct scan *s, const char *name, bool is_deleted)
 }
 
 /* A purge leaves the object's copies in other vaults, and those stay in the restored state too. */
-static bool survives(const struct scan *s, const char *name, uint64_t created_ms)
+static bool survives(const struct scan *s, const char *name,
+                     const Kluis__Store__ObjectRecord *object)
 {
-    const struct kl_owner_state *in = &s->owner->later;
     const struct kl_arena_mark mark = kl_arena_mark(&s->c->arena);
-    Kluis__Store__ObjectRecord *later = NULL;
-    const bool yes = in->vault != NULL &&
-                     kl_compare_found(s->c, kl_core_object(&in->view, &s->c->arena, in->id, s->kind,
-                                                           name, KL_WANT_ANY, &later)) &&
-                     later->created_ms == created_ms;
+    const bool yes = s->owner->later.vault != NULL &&
+                     kl_compare_same_object(s->c, s->owner, s->kind, name, object) != NULL;
 
     kl_arena_rewind(&s->c->arena, mark);
     return yes;
@@ -137,8 +134,7 @@ static bool visit_object(void *arg, const char *name, const Kluis__Store__Object
     const struct candidate candidate = {s->owner->then.vault,    s->kind, name, object->created_ms,
                                         object->current_version, false};
 
-    if (!object->managed && is_revoked(s->c, &candidate) &&
-        !survives(s, name, object->created_ms) &&
+    if (!object->managed && is_revoked(s->c, &candidate) && !survives(s, name, object) &&
         kl_withdrawn(s->c, "vault %s: %s %s purged with its backups", candidate.vault->name,
                      kl_kind_name(s->kind), name)) {
         purge(s, name, object->deleted_ms != 0);

@@ -1,4 +1,4 @@
-/* Compares the certificate authorities of a vault, their issuers and their revocation lists. */
+/* Compares the issuers of a vault, and the revocation lists of its certificate authorities. */
 #include "server/recover/withdrawals/comparison.h"
 
 #include "server/core/lifetime.h"
@@ -9,6 +9,8 @@
 #include <strings.h>
 
 /* ---- revocation lists ---- */
+
+enum { JOINED_MAX = 224 << 10 }; /* The next signature needs spare room in the item. */
 
 struct entries {
     struct kl_crl_entry *all; /* Sorted by serial number, which may repeat. */
@@ -70,9 +72,34 @@ static size_t count_new_compromised(const Kluis__Item__Crls *then, const Kluis__
     return n;
 }
 
-/* No revocation can be taken back, so the later item has every entry that is still needed. Taking it
- * whole also continues the numbers of the lists. The restore makes the CA sign at once, which merges
- * the lists of all keys. */
+/* Returns an item with the lists of both, or NULL if that would be too large. A vault and its successor
+ * can each have revocations that the other lacks. The restore makes the CA sign at once, which merges
+ * all lists and continues their numbers. Protobuf joins the fields of adjacent messages. */
+static const void *join(struct kl_state_pair *c, const Kluis__Item__Crls *then,
+                        const Kluis__Item__Crls *later)
+{
+    struct kl_buf both = KL_BUF(JOINED_MAX);
+    Kluis__Item__Crls *joined = NULL;
+
+    if (kl_pb_pack(&then->base, &both) == KL_OK && kl_pb_pack(&later->base, &both) == KL_OK) {
+        (void)kl_compare_ok(c, kl_arena_unpack(&c->arena, &kluis__item__crls__descriptor,
+                                               kl_buf_bytes(&both), &joined));
+    }
+    kl_buf_wipe(&both);
+    return joined;
+}
+
+/* Returns true if `later` lacks a revocation of `then`. */
+static bool lacks_any(const struct entries *later, const struct entries *then)
+{
+    for (size_t i = 0; i < then->n; i++) {
+        if (is_new(later, &then->all[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static void compare_crls(struct kl_state_pair *c, const struct kl_item_pair *item)
 {
     static const Kluis__Item__Crls none = KLUIS__ITEM__CRLS__INIT;
@@ -82,10 +109,15 @@ static void compare_crls(struct kl_state_pair *c, const struct kl_item_pair *ite
     const struct entries old = read_entries(c, then), now = read_entries(c, item->later.value);
     Kluis__Store__ObjectRecord *ca = NULL;
     bool keep = false;
+    const bool has_ca =
+        kl_compare_found(c, kl_core_object(&vault->view, &c->arena, vault->id, KL_KIND_CERTIFICATE,
+                                           item->name, KL_WANT_ANY, &ca));
 
-    if (then == &none &&
-        !kl_compare_found(c, kl_core_object(&vault->view, &c->arena, vault->id, KL_KIND_CERTIFICATE,
-                                            item->name, KL_WANT_ANY, &ca))) {
+    /* A successor may have been restored from the backup of another vault. */
+    if ((then == &none && !has_ca) ||
+        (kl_compare_is_successor(item->owner) &&
+         (!has_ca ||
+          kl_compare_same_object(c, item->owner, KL_KIND_CERTIFICATE, item->name, ca) == NULL))) {
         return;
     }
     for (size_t i = 0; i < now.n; i++) {
@@ -103,9 +135,17 @@ static void compare_crls(struct kl_state_pair *c, const struct kl_item_pair *ite
             kl_withdrawn(c, "vault %s: CA %s marked %zu key%s as compromised", vault->vault->name,
                          item->name, compromised, compromised == 1 ? "" : "s");
     }
-    if (keep) {
-        kl_correct_item(c, item, item->later.value);
+    if (!keep) {
+        return;
     }
+    const bool incomplete = lacks_any(&now, &old);
+    const void *joined = incomplete ? join(c, then, item->later.value) : NULL;
+
+    if (incomplete && joined == NULL) {
+        (void)printf("    its lists are too large to join; repeat the revocations that the later "
+                     "list lacks\n");
+    }
+    kl_correct_item(c, item, joined != NULL ? joined : item->later.value);
 }
 
 /* ---- issuers ---- */
@@ -184,66 +224,8 @@ static void compare_issuer(struct kl_state_pair *c, const struct kl_item_pair *i
     }
 }
 
-/* ---- authorities ---- */
-
-static bool is_disabled(struct kl_state_pair *c, const struct kl_owner_state *in,
-                        const Kluis__Store__ObjectRecord *ca, ProtobufCBinaryData version_id)
-{
-    Kluis__Store__VersionRecord *version = NULL;
-
-    return kl_compare_found(c, kl_core_version(&in->view, &c->arena, kl_pb_view(ca->object_id),
-                                               kl_pb_view(version_id), &version)) &&
-           !version->meta->attributes->enabled;
-}
-
-static void compare_authority(struct kl_state_pair *c, const struct kl_owner_pair *owner,
-                              const char *name, const Kluis__Store__ObjectRecord *then)
-{
-    Kluis__Log__ObjectUpdate op = KLUIS__LOG__OBJECT_UPDATE__INIT;
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
-    Kluis__Store__ObjectRecord *later = NULL;
-
-    if (is_disabled(c, &owner->then, then, then->current_version) ||
-        !kl_compare_found(c, kl_core_object(&owner->later.view, &c->arena, owner->later.id,
-                                            KL_KIND_CERTIFICATE, name, KL_WANT_ANY, &later)) ||
-        later->created_ms != then->created_ms ||
-        !(is_disabled(c, &owner->later, later, then->current_version) ||
-          is_disabled(c, &owner->later, later, later->current_version)) ||
-        !kl_withdrawn(c, "vault %s: CA %s disabled", owner->then.vault->name, name)) {
-        return;
-    }
-    op.kind = KL_KIND_CERTIFICATE;
-    op.vault = owner->then.vault->name;
-    op.name = kl_pb_text(name);
-    op.set_enabled = true;
-    command.op_case = KLUIS__LOG__COMMAND__OP_OBJECT_UPDATE;
-    command.object_update = &op;
-    kl_correct_vault(c, owner, &command);
-}
-
-struct scan {
-    struct kl_state_pair *c;
-    const struct kl_owner_pair *owner;
-};
-
-static bool visit_certificate(void *arg, const char *name, const Kluis__Store__ObjectRecord *object)
-{
-    const struct scan *s = arg;
-    const struct kl_arena_mark mark = kl_arena_mark(&s->c->arena);
-
-    if (object->certificate != NULL && object->certificate->authority) {
-        compare_authority(s->c, s->owner, name, object);
-    }
-    kl_arena_rewind(&s->c->arena, mark);
-    return s->c->st == KL_OK;
-}
-
 void kl_compare_certificates(struct kl_state_pair *c, const struct kl_owner_pair *vault)
 {
-    struct scan s = {c, vault};
-
-    (void)kl_compare_ok(c, kl_core_objects(&vault->then.view, vault->then.id, KL_KIND_CERTIFICATE,
-                                           KL_WANT_LIVE, "", visit_certificate, &s));
     kl_compare_items(c, vault, KL_ITEM_ISSUER, compare_issuer);
     kl_compare_later_items(c, vault, KL_ITEM_CRL, compare_crls);
 }

@@ -75,6 +75,26 @@ void *kl_compare_pointers(struct kl_state_pair *c, size_t n)
     return kl_compare_ok(c, KL_OK) ? array : NULL;
 }
 
+bool kl_compare_is_successor(const struct kl_owner_pair *vault)
+{
+    return !kl_bytes_eq(kl_vault_claim_id(vault->then.vault),
+                        kl_vault_claim_id(vault->later.vault));
+}
+
+const Kluis__Store__ObjectRecord *kl_compare_same_object(struct kl_state_pair *c,
+                                                         const struct kl_owner_pair *vault,
+                                                         uint32_t kind, const char *name,
+                                                         const Kluis__Store__ObjectRecord *then)
+{
+    Kluis__Store__ObjectRecord *later = NULL;
+
+    return kl_compare_found(c, kl_core_object(&vault->later.view, &c->arena, vault->later.id, kind,
+                                              name, KL_WANT_ANY, &later)) &&
+                   later->created_ms == then->created_ms
+               ? later
+               : NULL;
+}
+
 /* ---- items ---- */
 
 static struct kl_metadata_entry read_item(struct kl_state_pair *c, const struct kl_owner_state *in,

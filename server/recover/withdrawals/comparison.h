@@ -33,7 +33,6 @@ struct kl_state_pair {
     const Kluis__Item__Revocation **revocations;
     size_t revocations_n;
     struct kl_buf purged;       /* The vaults that were purged later. */
-    size_t awaited_purges;      /* How many of them await the comparison with their last state. */
     struct kl_kv_view released; /* The store of kl_compare_released(); opened at its first use. */
     bool continued[KL_GROUPS_MAX]; /* The groups of which kl_compare_watch() found a later part. */
     size_t listed;
@@ -56,6 +55,15 @@ void kl_compare_unknown(struct kl_state_pair *c, const char *part, const char *v
 void kl_compare_watch(struct kl_state_pair *c, bool metadata, kl_replay_watch_fn fn);
 /* Returns an array of pointers in the arena, or NULL. */
 void *kl_compare_pointers(struct kl_state_pair *c, size_t n);
+
+/* Returns true if the later vault is a successor: one with the same name, which was restored from a
+ * backup after the other's purge. */
+bool kl_compare_is_successor(const struct kl_owner_pair *vault);
+/* Reads the later state of an object into the arena. Returns NULL if the name now has another, or none. */
+const Kluis__Store__ObjectRecord *kl_compare_same_object(struct kl_state_pair *c,
+                                                         const struct kl_owner_pair *vault,
+                                                         uint32_t kind, const char *name,
+                                                         const Kluis__Store__ObjectRecord *then);
 
 /* An item in both states. At least one of them has it. */
 struct kl_item_pair {
@@ -93,6 +101,10 @@ enum kl_vault_fate { KL_VAULT_EXISTS, KL_VAULT_PURGED, KL_VAULT_UNKNOWN };
 enum kl_vault_fate kl_compare_find_vault(struct kl_state_pair *c, const char *name,
                                          struct kl_bytes claim_id, struct kl_owner_state *out);
 
+/* Does the same for the successor of a purged vault. Returns false if it has none. */
+bool kl_compare_find_successor(struct kl_state_pair *c, const char *name,
+                               struct kl_owner_state *out);
+
 /* Returns a view of the records that purges removed from the metadata group, for the vaults of the
  * restored state: their role assignments and, once a purge is complete, the claim. The first call
  * replays the archive. The view is valid only if c->st is KL_OK. */
@@ -110,8 +122,9 @@ void kl_compare_roles(struct kl_state_pair *c); /* Also fills c->ids. */
 void kl_compare_principals(struct kl_state_pair *c);
 void kl_compare_keys(struct kl_state_pair *c);
 
-/* kl_compare_vaults() calls these for each vault. The second also takes a vault without a later
+/* kl_compare_vaults() calls these for each vault. The last also takes a vault without a later
  * state, whose later.vault is NULL. */
+void kl_compare_objects(struct kl_state_pair *c, const struct kl_owner_pair *vault);
 void kl_compare_certificates(struct kl_state_pair *c, const struct kl_owner_pair *vault);
 void kl_compare_revoked_objects(struct kl_state_pair *c, const struct kl_owner_pair *vault);
 

@@ -90,11 +90,24 @@ static void compare_backup_keys(struct kl_state_pair *c, Kluis__Store__KeyringRe
             retire(c, record, i);
         }
     }
+    const size_t listed_older = c->listed;
+
     if (c->st == KL_OK && is_retired(c, later, record->geography_root_id) &&
         kl_compare_ok(c, kl_keyring_add_geography(record, kl_restore_file_seal(c->restored->file),
                                                   &kl_real_entropy, NULL,
                                                   state->groups[0].head.time_ms))) {
         retire(c, record, record->n_older_geography_roots - 1);
+    } else if (c->listed == listed_older &&
+               !kl_bytes_eq(kl_pb_view(record->geography_root_id),
+                            kl_pb_view(later->geography_root_id)) &&
+               kl_withdrawn(c, "backup key replaced for new backups")) {
+        /* Other clusters may share the later key, so no new one is drawn. */
+        (void)kl_compare_ok(
+            c, kl_keyring_follow_geography(record, later, state->groups[0].head.time_ms));
+    }
+    if (later->roots[later->n_roots - 1]->version > record->roots[record->n_roots - 1]->version) {
+        (void)printf(
+            "the root key was rotated later; run kluis operator rotate after the restore\n");
     }
     if (c->st == KL_OK && c->keep && c->listed != listed) {
         (void)kl_compare_ok(c, kl_scratch_put(state, 0, kl_key_bytes(&key), &record->base));

@@ -234,9 +234,10 @@ static void compare_issuer_keys(struct kl_state_pair *c, Kluis__Item__TrustedIss
     const struct kl_bytes keys = kl_bytes_str(then->jwks), later_keys = kl_bytes_str(later->jwks);
     struct kl_buf both = KL_BUF(KL_RECORD_MAX);
 
-    /* The restored cluster fetches the current keys from an unchanged source. */
+    /* The restored cluster would fetch the later keys from an unchanged source, if it can reach it. */
     if (then->jwks_uri[0] != '\0' && strcmp(then->jwks_uri, later->jwks_uri) == 0 &&
         strcmp(then->ca, later->ca) == 0) {
+        then->jwks = later->jwks;
         return;
     }
     if (kl_compare_ok(c, kl_jwks_narrow(keys, later_keys, &both)) && both.len != 0 &&
@@ -256,6 +257,7 @@ static void compare_issuer(struct kl_state_pair *c, const struct kl_item_pair *i
     Kluis__Item__TrustedIssuer *then = item->then.value;
     const Kluis__Item__TrustedIssuer *later = item->later.value;
     const size_t listed = c->listed;
+    const char *keys = then->jwks;
 
     if (later == NULL) {
         if (kl_withdrawn(c, "trusted issuer %s: deleted", then->name)) {
@@ -290,7 +292,7 @@ static void compare_issuer(struct kl_state_pair *c, const struct kl_item_pair *i
         kl_withdrawn(c, "trusted issuer %s: tokens revoked", then->name)) {
         then->generation = later->generation;
     }
-    if (c->keep && c->listed != listed) {
+    if ((c->keep && c->listed != listed) || strcmp(keys, then->jwks) != 0) {
         kl_correct_item(c, item, then);
     }
 }

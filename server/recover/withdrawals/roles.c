@@ -126,7 +126,9 @@ static bool is_removed(struct kl_state_pair *c, const struct kl_item_pair *item,
             KL_VAULT_PURGED) {
         return !is_still_assigned(c, item);
     }
-    return !could_be_assigned(c, item->then.value, scope) || ended_before_purge(c, item, claim);
+    return !could_be_assigned(c, item->then.value, scope) ||
+           (kl_compare_find_successor(c, scope->vault, &vault) && !is_still_assigned(c, item)) ||
+           ended_before_purge(c, item, claim);
 }
 
 static void compare_assignment(struct kl_state_pair *c, const struct kl_item_pair *item)

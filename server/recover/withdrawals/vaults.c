@@ -179,13 +179,26 @@ enum kl_vault_fate kl_compare_find_vault(struct kl_state_pair *c, const char *na
     return find_in_group(c, claim->group, name, claim_id, out);
 }
 
+bool kl_compare_find_successor(struct kl_state_pair *c, const char *name,
+                               struct kl_owner_state *out)
+{
+    Kluis__Store__ClaimRecord *claim = NULL;
+
+    return kl_compare_found(c, kl_core_claim(&c->metadata.later.view, &c->arena, name, &claim)) &&
+           find_in_group(c, claim->group, name, kl_pb_view(claim->vault_id), out) ==
+               KL_VAULT_EXISTS &&
+           out->vault->restored_ms != 0;
+}
+
 static void compare_states(struct kl_state_pair *c, const struct kl_owner_pair *owner)
 {
     compare_record(c, owner);
     kl_compare_items(c, owner, KL_ITEM_POLICY, compare_policy);
-    if (c->vault == NULL) { /* The backup of a vault has no webhooks. */
+    /* The backup of a vault has no webhooks. */
+    if (c->vault == NULL && !kl_compare_is_successor(owner)) {
         kl_compare_items(c, owner, KL_ITEM_WEBHOOK, compare_webhook);
     }
+    kl_compare_objects(c, owner);
     kl_compare_certificates(c, owner);
 }
 
@@ -193,35 +206,23 @@ static void compare_states(struct kl_state_pair *c, const struct kl_owner_pair *
 
 /* An element of kl_state_pair.purged. */
 struct purged {
-    struct kl_key outbox; /* The purge writes this key, which has the claim id. */
-    char name[KL_VAULT_NAME_MAX + 1];
-    uint16_t group; /* Its group in the restored state. */
-    bool compared;
+    char
+        name[KL_VAULT_NAME_MAX + 1]; /* It comes first, so that by_name() also takes a bare name. */
+    uint16_t group;                  /* Its group in the restored state. */
+    bool compared;                   /* Its own last state was found. */
 };
 
-/* Compares the key of a write with an element's. */
-static int match_outbox(const void *key, const void *element)
+static int by_name(const void *a, const void *b)
 {
-    const struct purged *p = element;
-
-    return kl_bytes_cmp(*(const struct kl_bytes *)key, kl_key_bytes(&p->outbox));
-}
-
-static int by_outbox(const void *a, const void *b)
-{
-    const struct kl_bytes key = kl_key_bytes(&((const struct purged *)a)->outbox);
-
-    return match_outbox(&key, b);
+    return strcasecmp(a, b);
 }
 
 static void await_purge(struct kl_state_pair *c, const struct kl_owner_pair *owner)
 {
-    struct purged p = {.outbox = kl_key_outbox(kl_vault_claim_id(owner->then.vault)),
-                       .group = owner->group};
+    struct purged p = {.group = owner->group};
 
     (void)snprintf(p.name, sizeof p.name, "%s", owner->then.vault->name);
     (void)kl_compare_ok(c, kl_buf_put(&c->purged, &p, sizeof p));
-    c->awaited_purges++;
 }
 
 static bool read_vault(struct kl_state_pair *c, const char *name, struct kl_owner_state *in)
@@ -233,33 +234,43 @@ static bool read_vault(struct kl_state_pair *c, const char *name, struct kl_owne
     return true;
 }
 
-/* Returns false if `before` lacks the vault, because the entry only discards a fenced copy. */
-static bool compare_last_state(struct kl_state_pair *c, const struct purged *p,
+/* Takes the purge of the vault or of a successor. `before` lacks the vault if the entry only discards a
+ * fenced copy. */
+static void compare_last_state(struct kl_state_pair *c, struct purged *p,
                                const struct kl_view *before)
 {
-    const struct kl_arena_mark mark = kl_arena_mark(&c->arena);
     struct kl_owner_pair owner = {.group = p->group, .later.view = *before};
-    const bool found =
-        kl_compare_ok(c, kl_scratch_view(c->restored->state, p->group, &owner.then.view)) &&
-        read_vault(c, p->name, &owner.then) && read_vault(c, p->name, &owner.later) &&
-        kl_bytes_eq(kl_vault_claim_id(owner.then.vault), kl_vault_claim_id(owner.later.vault));
 
-    if (found) {
+    if (!kl_compare_ok(c, kl_scratch_view(c->restored->state, p->group, &owner.then.view)) ||
+        !read_vault(c, p->name, &owner.then) || !read_vault(c, p->name, &owner.later)) {
+        return;
+    }
+    if (!kl_compare_is_successor(&owner)) {
+        if (!p->compared) {
+            compare_states(c, &owner);
+        }
+        p->compared = true;
+    } else if (owner.later.vault->restored_ms > owner.then.vault->created_ms) {
         compare_states(c, &owner);
     }
-    kl_arena_rewind(&c->arena, mark);
-    return found;
 }
 
-static void take_outbox(struct kl_state_pair *c, struct kl_bytes key, const struct kl_view *before)
+static void take_outbox(struct kl_state_pair *c, struct kl_bytes value,
+                        const struct kl_view *before)
 {
-    struct purged *p =
-        bsearch(&key, c->purged.ptr, c->purged.len / sizeof *p, sizeof *p, match_outbox);
+    const struct kl_arena_mark mark = kl_arena_mark(&c->arena);
+    Kluis__Store__OutboxRecord *outbox = NULL;
 
-    if (p != NULL && !p->compared && compare_last_state(c, p, before)) {
-        p->compared = true;
-        c->awaited_purges--;
+    if (kl_compare_ok(c, kl_arena_unpack(&c->arena, &kluis__store__outbox_record__descriptor, value,
+                                         &outbox))) {
+        struct purged *p =
+            bsearch(outbox->name, c->purged.ptr, c->purged.len / sizeof *p, sizeof *p, by_name);
+
+        if (p != NULL) {
+            compare_last_state(c, p, before);
+        }
     }
+    kl_arena_rewind(&c->arena, mark);
 }
 
 /* The writes show a purge whichever command made it. */
@@ -272,10 +283,10 @@ static bool watch_purges(void *arg, const struct kl_view *before, struct kl_byte
 
     for (size_t at = 0; kl_batch_next(writes, &at, &op, &key, &value);) {
         if (op == KL_BATCH_PUT && key.ptr[0] == 'x') {
-            take_outbox(c, key, before);
+            take_outbox(c, value, before);
         }
     }
-    return c->st == KL_OK && c->awaited_purges != 0;
+    return c->st == KL_OK;
 }
 
 /* Returns true if a group was given up, and the restore already has its last archived state. The
@@ -294,7 +305,7 @@ static void compare_purged(struct kl_state_pair *c)
     const size_t n = c->purged.len / sizeof *all;
 
     if (n != 0) {
-        qsort(all, n, sizeof *all, by_outbox);
+        qsort(all, n, sizeof *all, by_name);
         kl_compare_watch(c, false, watch_purges);
     }
     for (size_t i = 0; i < n; i++) {
@@ -309,6 +320,7 @@ static void compare_purged(struct kl_state_pair *c)
 static void compare_vault(struct kl_state_pair *c, struct kl_owner_pair *owner)
 {
     const Kluis__Store__VaultRecord *vault = owner->then.vault;
+    struct kl_owner_pair successor = *owner;
 
     switch (kl_compare_find_vault(c, vault->name, kl_vault_claim_id(vault), &owner->later)) {
     case KL_VAULT_EXISTS:
@@ -316,6 +328,9 @@ static void compare_vault(struct kl_state_pair *c, struct kl_owner_pair *owner)
         break;
     case KL_VAULT_PURGED:
         await_purge(c, owner);
+        if (kl_compare_find_successor(c, vault->name, &successor.later)) {
+            compare_states(c, &successor);
+        }
         break;
     case KL_VAULT_UNKNOWN:
         kl_compare_unknown(c, "state", vault->name);

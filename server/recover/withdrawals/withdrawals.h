@@ -8,7 +8,8 @@
  * The newest state lacks a vault that was purged meanwhile, so a second replay finds the vault's last
  * state and the role assignments that the purge removed. If the archive lacks the purge, the vault's
  * withdrawals are unknown, and the operator must choose too. The exception is a vault whose region was
- * given up, if the archive has nothing later of its group.
+ * given up, if the archive has nothing later of its group. A vault that was restored under the purged
+ * one's name is compared too.
  */
 #ifndef KL_RECOVER_WITHDRAWALS_H
 #define KL_RECOVER_WITHDRAWALS_H

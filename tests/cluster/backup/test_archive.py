@@ -57,7 +57,11 @@ def what_the_storage_lacks_is_named(c):
         Path("limited/rclone").write_text(f'#!/bin/sh\ncase "$*" in *" {refused} "*) exit 1 ;; esac\n'
                                           f'exec {shutil.which("rclone")} "$@"\n')
         os.chmod("limited/rclone", 0o700)
-        c.refuses("archive run --to rclone:far:bucket", LOCAL_IO, text, PATH="limited")
+        for _ in range(2):  # The second start finds the marker of the first.
+            c.refuses("archive run --to rclone:far:bucket", LOCAL_IO, text, PATH="limited")
+    Path("limited/rclone").write_text(f'#!/bin/sh\ncase "$*" in *cluster-none*) exit 1 ;; esac\n'
+                                      f'exec {shutil.which("rclone")} "$@"\n')
+    c.refuses("archive run --to rclone:far:bucket", LOCAL_IO, "cannot ask for a missing file", PATH="limited")
     Path("limited/rclone").write_text('#!/bin/sh\necho "Error: unknown flag: $6" >&2; exit 1\n')
     c.refuses("archive list --from rclone:far:bucket", LOCAL_IO, "needs rclone 1.60", PATH="limited",
               RCLONE_S3_VERSION_AT="2026-01-02")
@@ -116,10 +120,10 @@ def a_damaged_chain_is_not_continued(c):
 def an_interrupted_upload_and_a_failed_read_leave_no_gap(c):
     os.truncate(max(Path("archive", c.chains()[-1]).glob("*.segments")), 200)
     done = c.try_restore("--check")
-    assert done.returncode == 0 and "is ignored" in done.stdout, done
+    assert done.returncode == 0 and "is ignored" in done.stdout and "--withdrawals" in done.stdout, done
     c.lose_spool()
     os.mkdir("bin")
-    Path("bin/rclone").write_text('#!/bin/sh\ncase "$*" in *" cat "*) rm "$0"; exit 0 ;; esac\n'
+    Path("bin/rclone").write_text('#!/bin/sh\ncase "$*" in *" cat "*cluster-*) rm "$0"; exit 0 ;; esac\n'
                                   f'exec {shutil.which("rclone")} "$@"\n')
     os.chmod("bin/rclone", 0o700)
     c.start_archiver(PATH=f"{os.path.abspath('bin')}:{os.environ['PATH']}")
@@ -130,8 +134,9 @@ def an_interrupted_upload_and_a_failed_read_leave_no_gap(c):
 def a_lost_region_needs_a_decision(c):
     c.start_archiver()
     c.kill(3)
-    time.sleep(16)
     c.write("east-is-lost")
+    # Nothing more is written, and a restore must still not go back to east's time without asking.
+    until("the lag to show", lambda: c.rows()[-1]["state"] == "partial")
     time.sleep(0.3)
     before = time.time()
     time.sleep(0.3)
@@ -161,8 +166,12 @@ def a_restored_cluster_is_another_cluster(c):
     c.lose_all_nodes()
     new = c.periods()[-1]["cluster"]
     c.restore_fails(says=["several clusters", "--cluster", f"the newest is {new}"])
-    assert f"cluster {new} is newer" in c.try_restore(
-        "--check", "--newest-per-group", "--cluster", old[0]["cluster"]).stdout
+    older = "--newest-per-group", "--cluster", old[0]["cluster"]
+    assert f"cluster {new} is newer" in c.try_restore("--check", *older).stdout
+    c.restore_fails(*older, says=["may give back access", "--withdrawals"])
+    c.refuses("archive verify --from archive", INVALID, "choose one with --cluster")
+    assert all(new in row["folder"] for row in c.kluis(f"archive verify --from archive --cluster {new}"))
+    c.refuses(f"archive verify --from archive --max-age 2s --cluster {old[0]['cluster']}", UNAVAILABLE, "2 s ago")
     c.restore_fails("--cluster", "typo", says=["no complete chain of cluster typo"])
     c.restore("--cluster", new)
     assert c.value() == "restored"

@@ -357,7 +357,11 @@ class Model:
         trusted = [sample for sample in self.samples if sample.lag_s is not None]
         assert len(trusted) >= 3, self.samples
         for sample in self.random.sample(trusted, 3):
-            assert self.with_either_seal("--newest-per-group", source=sample.folder).returncode == 0
+            done = self.with_either_seal("--newest-per-group", source=sample.folder)
+            if done.returncode != 0:  # The sample was taken after a torn upload.
+                assert "is truncated or still being uploaded" in done.stdout and "--withdrawals" in done.stderr, done
+                done = self.with_either_seal("--newest-per-group", "--withdrawals", "undo", source=sample.folder)
+            assert done.returncode == 0, done
             self.check_restored(sample.moment - sample.lag_s - 1, self.ended)
 
     def compare_time(self, moment):

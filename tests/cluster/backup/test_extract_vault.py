@@ -29,10 +29,11 @@ class Extracting(Archived):
         assert done.returncode == code and text in done.stderr, done
         return done.stderr
 
-    def follow(self, done):
+    def follow(self, done, knows_purge=True):
         """Runs the printed commands, with their comments, in a shell."""
-        assert done.returncode == 0, done
-        script = [line for line in done.stdout.splitlines() if line.startswith(("kluis ", "#"))]
+        assert done.returncode == 0 and ("restore --with-access" in done.stdout) == knows_purge, done
+        text = done.stdout.replace("restore --file", "restore --with-access --file")
+        script = [line for line in text.splitlines() if line.startswith(("kluis ", "#"))]
         path = f"{Path(self.kluis_path).parent}:{self.env['PATH']}"
         run("sh", "-ec", "\n".join(script), env=dict(self.env, PATH=path))
 
@@ -145,6 +146,15 @@ def withdrawals_before_the_purge_are_kept(c):
     for access in str(c.kluis("vault show --name shop")), str(c.assignments()):
         assert stays in access and leaves not in access, access
 
+    # The vault that came back has another id. Its withdrawals count too, also after its own purge.
+    c.kluis(f"vault delete-policy --name shop --object-id {stays}")
+    for is_purged in False, True:
+        if is_purged:
+            c.purge("shop")
+        c.flush()
+        done = c.extract("--name", "shop", "--to", after, "--force", file="shop.vault")
+        assert done.returncode == REFUSED and "access policy of service stays" in done.stdout, done
+
 
 def mistakes_change_nothing(c, start):
     Path("out.vault").write_text("mine")
@@ -157,6 +167,7 @@ def mistakes_change_nothing(c, start):
     c.refuses(CONFIG, "--seal FILE", "--name", "other", "--force", seal=())
     c.refuses(FATAL, "cannot write", "--name", "other", file="absent/out.vault")
     c.refuses(FATAL, "not a regular file", "--name", "other", "--force", file="tmp")
+    c.refuses(REFUSED, "names the seal", "--name", "other", "--force", file="seal")
     c.refuses(USAGE, "--name VAULT")
     c.refuses(USAGE, "not a valid vault name", "--name", "a b")
     assert Path("out.vault").read_text() == "mine"
@@ -179,12 +190,13 @@ def vault_returns_after_a_reseal(c):
     assert "--new-backup-key" in c.extract("--name", "billing", **options).stdout
     assert not c.succeeds("backup verify out.vault")
     Path("proof").write_bytes(subprocess.check_output([c.kluisd_path, "--operator-token", "-"], input=shares.encode()))
-    c.follow(c.extract("--name", "billing", "--force", "--new-backup-key", **options))
+    c.follow(c.extract("--name", "billing", "--force", "--new-backup-key", **options), knows_purge=False)
     assert c.value("billing") == VALUE
 
     until("a cluster backup", lambda: c.succeeds("cluster backup --file late.cluster"))
     c.purge("billing")
-    c.follow(c.extract("--name", "billing", "--force", source="late.cluster", seal=(), shares=shares))
+    c.follow(c.extract("--name", "billing", "--force", source="late.cluster", seal=(), shares=shares),
+             knows_purge=False)
     assert c.value("billing") == VALUE
 
 

@@ -153,8 +153,10 @@ def add_users(c):
 
 
 def store_objects(c):
-    for name in "leaked", "ordinary":
+    for name in "leaked", "ordinary", "stopped":
         c.kluis(f"secret set --vault-name team --name {name} --value hidden-value")
+    for name in "stopped", "narrowed":
+        c.kluis(f"key create --vault-name team --name {name} --kty EC")
     c.kluis("secret backup --vault-name team --name leaked --file leaked.blob")
     for vault in "moving", "strict":
         c.kluis(f"secret restore --vault-name {vault} --file leaked.blob")
@@ -204,6 +206,9 @@ def withdraw_in_vaults(c):
             "--max-lifetime P30D")
     c.kluis("certificate issuer delete --vault-name team --issuer-name closed")
     c.kluis("webhook delete --vault-name team --name hook")
+    for kind in "secret", "key":
+        c.kluis(f"{kind} set-attributes --vault-name team --name stopped --enabled false")
+    c.kluis("key set-attributes --vault-name team --name narrowed --ops verify")
     c.purge("team", "leaked")
     c.purge("team", "ordinary", "")
     c.purge("strict", "leaked", "")
@@ -225,6 +230,9 @@ vault strict: secret leaked purged with its backups
 vault team: access policy of service narrowed lost secrets/get
 vault team: webhook hook removed
 vault team: CA spare disabled
+vault team: secret stopped disabled
+vault team: key stopped disabled
+vault team: key narrowed lost operations
 vault team: issuer closed of CA root removed
 vault team: maximum lifetime of issuer web reduced to P30D
 vault team: issuer web no longer signs *.example.com
@@ -266,7 +274,7 @@ trusted issuer hijacked: tokens revoked"""
 def listed(output):
     """Returns the sorted withdrawals without their ids."""
     found = re.search(r"access withdrawn .*\n((?:  .*\n)*)", output)
-    text = re.sub(r" \(?[0-9a-f-]{32,36}\)?", "", found[1] if found else "")
+    text = re.sub(r" \(?[0-9a-f-]{32,36}\)?|/[0-9a-f]{32}\b", "", found[1] if found else "")
     text = re.sub(r"/subscriptions/\S*/", "SCOPE/", re.sub(r"(secrets/get), .*", r"\1, ...", text))
     return sorted(line.strip() for line in text.splitlines())
 
@@ -295,6 +303,9 @@ def what_works(c):
             "the subscription": "true" not in json.dumps(c.kluis("subscription list")),
             "the revoked certificate": c.verifies("revoked"),
             "the disabled CA": c.kluis("certificate show --vault-name team --name spare")["attributes"]["enabled"],
+            "the disabled secret": c.has_secret("team", "stopped"),
+            **{f"the {name} key": c.succeeds(f"key sign --vault-name team --name {name} --algorithm ES256 "
+                                             f"--digest {'A' * 43}=") for name in ("stopped", "narrowed")},
             "the removed issuer": "root" in issuer("closed"),
             "the issuer's names": "*.example" in issuer("web"),
             "the issuer's lifetime": "P90D" in issuer("web"),
@@ -463,6 +474,35 @@ def keys_are_replaced(c):
     assert not c.problem("seal_replaced")
 
 
+def keys_are_rotated(c):
+    c.create()
+    c.create_archiver()
+    provider, leaked, fresh = Server("provider"), Key("leaked"), Key("fresh")
+    url = provider.issuer("pods", [leaked])
+    trust = f"trust set --name pods --issuer-ca {provider.ca} --audience vault --issuer {url}"
+    c.kluis(trust)
+    c.services = {"again": c.kluis("principal create --name again")}
+    c.kluis("principal credential add --id again --issuer pods --subject pod")
+    c.kluis("vault create --name rbac --enable-rbac-authorization true")
+    c.kluis("secret set --vault-name rbac --name db --value hidden-value")
+    c.assign("again", READER, "rbac")
+    c.start_archiver()
+    moment = c.moment()
+    c.kluis("operator rotate --backup-key")
+    key_id = c.kluis("operator key-status")["backupKey"]
+    provider.publish("pods", [fresh])
+    c.kluis(f"{trust} --replace-keys")
+    c.archive_everything()
+    c.stop_archiver()
+    provider.routes.clear()
+    assert "backup key replaced" in c.revive("--to", moment, "--withdrawals", "keep")
+    assert c.kluis("operator key-status")["backupKey"] == key_id
+    c.kluis("secret backup --vault-name rbac --name db --file db.blob")
+    for key in leaked, fresh:
+        Path("foreign").write_text(key.token(url))
+        assert c.accepts_login("--federated-token-file foreign") == (key is fresh)
+
+
 def the_seal_is_replaced(c):
     def reseal():
         c.kluis(f"operator reseal --provider file --file new-seal {c.prove_seal()}")
@@ -491,7 +531,7 @@ def the_seal_is_replaced(c):
 
 def main():
     programs = [os.path.realpath(path) for path in sys.argv[1:3]]
-    for story in access_is_withdrawn, keys_are_replaced, the_seal_is_replaced:
+    for story in access_is_withdrawn, keys_are_replaced, keys_are_rotated, the_seal_is_replaced:
         with Site(*programs) as c, socket.socket() as unused:
             unused.bind(("127.0.0.1", 0))  # It refuses the webhook's connections.
             c.unused_port = unused.getsockname()[1]
