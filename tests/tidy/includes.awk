@@ -12,7 +12,7 @@ BEGIN {
     no_io_but_inet = no_io
     sub(/\|arpa/, "", no_io_but_inet) # inet_pton() and inet_ntop() only convert text
     row("common", "", no_io_but_inet)
-    row("common/archive", "common/* common/os/*", "-^(netdb|uv|raft)\\.h$|^sys/(socket|epoll)\\.h$|^(netinet|arpa|nng|raft)/")
+    row("common/archive", "common/* common/fs/* common/os/*", "-^(netdb|uv|raft)\\.h$|^sys/(socket|epoll)\\.h$|^(netinet|arpa|nng|raft)/")
     row("common/fetch", "common/* common/os/*", "-^(uv|raft)\\.h$|^(leveldb|nng|raft)/")
     row("common/fs", "", no_net)
     row("common/http", "common/* common/os/*", "-^(uv|raft)\\.h$|^(leveldb|nng|raft|openssl)/")
@@ -53,7 +53,7 @@ BEGIN {
         "server/recover/withdrawals/withdrawals.h common/archive/* server/moves/copies.h server/raft/group/request_ids.h server/raft/log/offline.h server/store/kv.h *.pb-c.h", no_net)
     row("server/recover/withdrawals", "common/* common/os/* server/recover/* server/auth/* server/core/* server/crypto/* server/identity/* " \
         "server/handlers/backup/original.h server/handlers/backup/revocations.h server/handlers/certificates/crl_item.h " \
-        "server/handlers/vaults/firewall.h *.pb-c.h", no_net)
+        "server/handlers/parts.h server/handlers/vaults/firewall.h *.pb-c.h", no_net)
     row("server/setup", "common/* server/topology/* common/os/* server/config/* server/crypto/* server/node/* " \
         "server/recover/arguments.h server/recover/restore.h server/recover/saved_cluster.h", no_net)
     row("server", "common/* server/auth/operator.h server/crypto/* server/node/* server/recover/* server/setup/* " \

@@ -142,8 +142,9 @@ static void compare_crls(struct kl_state_pair *c, const struct kl_item_pair *ite
     const void *joined = incomplete ? join(c, then, item->later.value) : NULL;
 
     if (incomplete && joined == NULL) {
-        (void)printf("    its lists are too large to join; repeat the revocations that the later "
-                     "list lacks\n");
+        kl_compare_advise(
+            "    its lists are too large to join; repeat the revocations that the later "
+            "list lacks");
     }
     kl_correct_item(c, item, joined != NULL ? joined : item->later.value);
 }

@@ -39,6 +39,11 @@ bool kl_withdrawn(struct kl_state_pair *c, const char *format, ...)
     return c->keep;
 }
 
+void kl_compare_advise(const char *text)
+{
+    (void)printf("%s\n", text);
+}
+
 void kl_compare_unknown(struct kl_state_pair *c, const char *part, const char *vault)
 {
     if (c->st == KL_OK) {

@@ -49,6 +49,8 @@ bool kl_compare_found(struct kl_state_pair *c, enum kl_status st);
 /* Lists a withdrawal. Returns true if the caller must apply it. */
 bool kl_withdrawn(struct kl_state_pair *c, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
+/* Prints a step that the restore cannot take for the operator. */
+void kl_compare_advise(const char *text);
 /* Reports that a part of a vault, such as its "state", cannot be compared. */
 void kl_compare_unknown(struct kl_state_pair *c, const char *part, const char *vault);
 /* Shows `fn` the later entries of the metadata group or of the vault groups, with `c` as context. */

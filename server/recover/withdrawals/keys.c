@@ -106,8 +106,8 @@ static void compare_backup_keys(struct kl_state_pair *c, Kluis__Store__KeyringRe
             c, kl_keyring_follow_geography(record, later, state->groups[0].head.time_ms));
     }
     if (later->roots[later->n_roots - 1]->version > record->roots[record->n_roots - 1]->version) {
-        (void)printf(
-            "the root key was rotated later; run kluis operator rotate after the restore\n");
+        kl_compare_advise(
+            "the root key was rotated later; run kluis operator rotate after the restore");
     }
     if (c->st == KL_OK && c->keep && c->listed != listed) {
         (void)kl_compare_ok(c, kl_scratch_put(state, 0, kl_key_bytes(&key), &record->base));
