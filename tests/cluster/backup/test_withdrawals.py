@@ -503,6 +503,34 @@ def keys_are_rotated(c):
         assert c.accepts_login("--federated-token-file foreign") == (key is fresh)
 
 
+def a_purged_vault_has_a_successor(c):
+    """The vault and its successor each revoke a certificate that the other does not."""
+    c.create()
+    c.create_archiver()
+    c.kluis("vault create --name team")
+    c.certify("root", "Self", basicConstraints={"ca": True})
+    c.kluis("certificate issuer create --vault-name team --issuer-name web --provider-name Kluis --ca root "
+            "--dns-names *.example.com --max-lifetime P90D")
+    for name in "first", "second", "good":
+        c.certify(name, "web")
+    c.kluis("principal create --name reader")
+    c.assign("reader", READER, "team")
+    c.kluis("vault backup --name team --file team.vault")
+    c.start_archiver()
+    moment = c.moment()
+    c.kluis("certificate revoke --vault-name team --ca root --name first")
+    c.kluis("vault delete --name team")
+    c.kluis("vault purge --name team")
+    until("the name to be free", lambda: c.succeeds("vault restore --file team.vault --with-access"))
+    c.kluis("certificate revoke --vault-name team --ca root --name second")
+    c.archive_everything()
+    c.stop_archiver()
+    assert listed(c.restore("--to", moment, "--withdrawals", "keep")) == [
+        f"service reader: role {READER} at SCOPE/team removed",
+        *["vault team: CA root revoked the certificate with serial (unspecified)"] * 2]
+    assert c.verifies("good") and not c.verifies("first") and not c.verifies("second")
+
+
 def the_seal_is_replaced(c):
     def reseal():
         c.kluis(f"operator reseal --provider file --file new-seal {c.prove_seal()}")
@@ -531,7 +559,8 @@ def the_seal_is_replaced(c):
 
 def main():
     programs = [os.path.realpath(path) for path in sys.argv[1:3]]
-    for story in access_is_withdrawn, keys_are_replaced, keys_are_rotated, the_seal_is_replaced:
+    for story in (access_is_withdrawn, keys_are_replaced, keys_are_rotated, a_purged_vault_has_a_successor,
+                  the_seal_is_replaced):
         with Site(*programs) as c, socket.socket() as unused:
             unused.bind(("127.0.0.1", 0))  # It refuses the webhook's connections.
             c.unused_port = unused.getsockname()[1]
