@@ -26,9 +26,10 @@ class Site(Archived, ShiftedCluster):
         return self.kluis("secret show --vault-name team --name db")["value"]
 
 
-def refuse(folder):
-    """Makes rclone fail for the files of one folder."""
-    Path("rclone.new").write_text(f'#!/bin/sh\ncase "$*" in *"{folder}"*) exit 1 ;; esac\n'
+def refuse(folder, chains=0):
+    """Makes rclone fail for the files of one folder, as soon as the archive has that many chains."""
+    Path("rclone.new").write_text(f'#!/bin/sh\ncase "$*" in *"{folder}"*)\n'
+                                  f'[ "$(ls -d archive/*/*/ | wc -l)" -lt {chains} ] || exit 1 ;; esac\n'
                                   f'exec {shutil.which("rclone")} "$@"\n')
     os.chmod("rclone.new", 0o700)
     os.rename("rclone.new", "rclone")
@@ -41,7 +42,7 @@ def weekly_chains_overlap(c):
     c.destination = "archive"
     for week in range(3):
         if week == 2:
-            refuse(c.chains()[week])
+            refuse(c.chains()[week], chains=4)  # A chain whose uploads already fail would get no successor.
         for _ in range(2):  # The nodes would forget an archiver that is silent for a whole week.
             c.write(week)
             c.skip(3.5 * DAY + HOUR)
