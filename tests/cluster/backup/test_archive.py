@@ -74,7 +74,7 @@ def an_outage_delays_neither_writes_nor_shredding(c):
     blocker.touch()
     c.start_archiver(wait=False)
     until("the failure", lambda: "Not a directory" in c.said())
-    assert "has not yet stored group" in c.attempt("cluster check").stdout
+    until("the finding", lambda: "has not yet stored group" in c.attempt("cluster check").stdout)
     blocker.unlink()
     c.await_chain(0)
     os.rename("archive", "away")

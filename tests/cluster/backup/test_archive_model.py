@@ -97,6 +97,13 @@ class Model:
         yield
         period[1] = time.time()
 
+    @contextlib.contextmanager
+    def interruption(self, *kinds):
+        """Begins at the end of what is stored, because another fault may keep the archiver from saving the rest."""
+        with self.period("interrupted", "delayed", *kinds):
+            self.periods["interrupted"][-1][0] = min(time.time(), seconds(self.c.rows()[-1]["until"]))
+            yield
+
     def within(self, kind, moment, after_s=0):
         return any(began - 2 <= moment <= ended + after_s for began, ended in self.periods[kind])
 
@@ -148,9 +155,7 @@ class Model:
 
     @contextlib.contextmanager
     def wrong_clocks(self):
-        with self.period("interrupted", "delayed", "mislabelled"):
-            # An archiver that reads earlier entries only after the jump gives them wrong times too.
-            self.periods["interrupted"][-1][0] = min(time.time(), seconds(self.c.rows()[-1]["until"]))
+        with self.interruption("mislabelled"):
             self.c.set_clock_error(self.random.choice((-HOUR, HOUR)))
             yield
             time.sleep(5)
@@ -193,7 +198,7 @@ class Model:
 
     def reseal(self):
         Path("proof").write_text(self.c.kluisd("--operator-token", "seal"))
-        with self.period("interrupted", "delayed"):
+        with self.interruption():
             if not self.c.succeeds("operator reseal --provider file --file new-seal --proof-file proof"):
                 return False
             shutil.copy("new-seal", "seal")
