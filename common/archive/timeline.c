@@ -120,6 +120,26 @@ static bool has_chain_between(const struct kl_archive_catalog *catalog,
     return false;
 }
 
+/* Returns the cluster time between the end of a file and that of its predecessor. */
+static uint64_t duration_ms(const struct kl_archive_file *f)
+{
+    return later(f->cluster_ms, f[-1].cluster_ms) - f[-1].cluster_ms;
+}
+
+static bool jumps(const struct kl_archive_chain *c, const struct kl_archive_file *f)
+{
+    return f != c->files && f->newest_ms > f[-1].newest_ms + duration_ms(f) + KL_ARCHIVE_JUMP_MS;
+}
+
+bool kl_archive_is_skipped(const struct kl_archive_catalog *catalog,
+                           const struct kl_archive_chain *c, const struct kl_archive_file *f)
+{
+    /* If the cluster has run at a time that was skipped, the clocks were wrong on one side. */
+    return jumps(c, f) && f->newest_ms >= f[-1].newest_ms + 2 * duration_ms(f) &&
+           has_chain_between(catalog, c, f[-1].newest_ms + duration_ms(f),
+                             f->newest_ms - duration_ms(f));
+}
+
 /* What a chain has of one calendar time. */
 struct claim {
     bool exists;
@@ -132,21 +152,15 @@ static struct claim claim_of(const struct kl_archive_catalog *catalog,
 {
     const size_t n = kl_archive_files_for_metadata(c, to_ms);
     const struct kl_archive_file *f;
-    uint64_t passed_ms;
 
     if (n == 0) {
         return (struct claim){.exists = false};
     }
     f = &c->files[n - 1];
-    passed_ms = n == 1 ? 0 : later(f->cluster_ms, f[-1].cluster_ms) - f[-1].cluster_ms;
-    if (n == 1 || f->newest_ms <= f[-1].newest_ms + passed_ms + KL_ARCHIVE_JUMP_MS) {
+    if (!jumps(c, f)) {
         return (struct claim){true, false, (int64_t)(f->cluster_ms - (f->newest_ms - to_ms))};
     }
-    /* If the cluster has run at a time that was skipped, the clocks were wrong on one side. */
-    return (struct claim){
-        f->newest_ms < f[-1].newest_ms + 2 * passed_ms ||
-            !has_chain_between(catalog, c, f[-1].newest_ms + passed_ms, f->newest_ms - passed_ms),
-        true, (int64_t)f->cluster_ms};
+    return (struct claim){!kl_archive_is_skipped(catalog, c, f), true, (int64_t)f->cluster_ms};
 }
 
 /* Returns a chain that started after the cluster time, but before the calendar time; or NULL. */

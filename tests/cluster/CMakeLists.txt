@@ -108,7 +108,7 @@ foreach(script
     audit/audit_copies audit/audit_disk audit/audit_history audit/audit_pages audit/audit_repeats
     audit/audit_search
     backup/archive backup/archive_given_up backup/archive_lagging backup/archive_moves
-    backup/archive_storage backup/later_recovery
+    backup/archive_list backup/archive_storage backup/later_recovery
     backup/backup_status backup/last_copy backup/lost_reseal backup/names backup/rebuild backup/restores
     backup/rollback backup/rollback_model backup/withdrawals
     backup/extract_vault backup/purged_vaults

@@ -7,9 +7,11 @@
 
 struct table {
     json_t *rows;
+    const struct kl_archive_catalog *catalog;
     const struct kl_archive_chain *chain;
-    uint64_t reached_ms; /* The end of the cluster's earlier rows, or 0. */
-    bool has_bytes;      /* A row of the chain has shown its size. */
+    const struct kl_archive_chain *set_back; /* A later chain that starts at an earlier time. */
+    uint64_t reached_ms;                     /* The end of the cluster's earlier rows, or 0. */
+    bool has_bytes;                          /* A row of the chain has shown its size. */
 };
 
 static void add_row(struct table *t, const char *state, uint64_t from_ms, uint64_t until_ms)
@@ -50,6 +52,30 @@ static void add_partial(struct table *t, uint64_t until_ms, uint64_t at_least_ms
     }
 }
 
+/* Adds a period of the chain, and in it the times that wrong clocks have jumped over. */
+static void add_period(struct table *t, struct kl_archive_period period)
+{
+    const struct kl_archive_chain *chain = t->chain;
+
+    for (size_t i = 1; i < chain->usable_n && period.from_ms <= period.until_ms; i++) {
+        const struct kl_archive_file *f = &chain->files[i];
+        const uint64_t jump_ms = f[-1].newest_ms;
+
+        if (jump_ms >= period.until_ms || f->newest_ms < period.from_ms ||
+            !kl_archive_is_skipped(t->catalog, chain, f)) {
+            continue;
+        }
+        if (period.from_ms <= jump_ms) {
+            add_row(t, "restorable", period.from_ms, jump_ms);
+        }
+        add_row(t, "skipped", period.from_ms > jump_ms ? period.from_ms : jump_ms, f->newest_ms);
+        period.from_ms = f->newest_ms + 1;
+    }
+    if (period.from_ms <= period.until_ms) {
+        add_row(t, "restorable", period.from_ms, period.until_ms);
+    }
+}
+
 static void add_rows(struct table *t)
 {
     const struct kl_archive_chain *chain = t->chain;
@@ -61,7 +87,7 @@ static void add_rows(struct table *t)
         /* Each chain starts with a moment in which its bases are still being taken. */
         add_partial(t, period.from_ms, t->has_bytes ? 1 : KL_ARCHIVE_LAGGING_MS);
         add_gap(t, period.from_ms);
-        add_row(t, "restorable", period.from_ms, period.until_ms);
+        add_period(t, period);
     }
     add_partial(t, kl_archive_end_ms(chain), t->has_bytes ? KL_ARCHIVE_LAGGING_MS : 0);
     if (chain->usable_n != chain->files_n) {
@@ -72,17 +98,16 @@ static void add_rows(struct table *t)
 }
 
 /* Warns if the chain's last times are ones that the clocks have shown again later. */
-static void check_clocks(struct kl_cli *cli, const struct kl_archive_catalog *catalog,
-                         struct table *t)
+static void check_clocks(struct kl_cli *cli, struct table *t)
 {
-    const struct kl_archive_chain *rival = kl_archive_set_back(catalog, t->chain);
+    const struct kl_archive_chain *rival = kl_archive_set_back(t->catalog, t->chain);
 
     if (rival != NULL) {
         (void)kl_cli_complain(cli, KL_CLI_OK,
                               "warning: the clocks were set back to %s, so the later times of the "
                               "chain %s may be wrong",
                               kl_exact_time(rival->start_ms).text, t->chain->folder.text);
-        t->reached_ms = rival->start_ms;
+        t->set_back = rival;
     }
 }
 
@@ -92,18 +117,19 @@ static int print(struct kl_cli *cli, const struct kl_archive_catalog *catalog)
                                                    {"Until", "until"}, {"Seal", "seal"},
                                                    {"Bytes", "bytes"}, {"Cluster", "cluster"}};
     const char *from = cli->args.text[KL_OPT_FROM_ARCHIVE];
-    struct table t = {.rows = kl_cli_must(json_array())};
+    struct table t = {.rows = kl_cli_must(json_array()), .catalog = catalog};
     struct kl_why why;
     int code = KL_CLI_OK;
     int printed;
 
     for (size_t i = 0; i < catalog->n; i++) {
         t.chain = &catalog->chains[i];
-        t.reached_ms =
-            i != 0 && strcmp(t.chain->cluster, t.chain[-1].cluster) == 0 ? t.reached_ms : 0;
+        if (i == 0 || t.chain == t.set_back || strcmp(t.chain->cluster, t.chain[-1].cluster) != 0) {
+            t.reached_ms = 0;
+        }
         if (t.chain->files_n != 0) {
             add_rows(&t);
-            check_clocks(cli, catalog, &t);
+            check_clocks(cli, &t);
         }
         if (!kl_archive_ends_cleanly(t.chain, &why)) {
             (void)kl_cli_complain(cli, KL_CLI_OK, "warning: %s", why.text);
