@@ -273,7 +273,11 @@ static bool keep_pages(struct reader *r, bool ready[KL_GROUPS_MAX], struct kl_wh
             advance(r, g);
         }
         if (ready[id] && id != 0) {
-            g->caught_up = g->caught_up && g->fetch.round == r->round;
+            /* A late page lacks the newest entries, so it must not be the chain's last. */
+            if (g->caught_up && g->fetch.round != r->round) {
+                g->caught_up = false;
+                r->more = true;
+            }
             end_fetch(&g->fetch);
         }
     }

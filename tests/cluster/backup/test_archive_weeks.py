@@ -56,6 +56,7 @@ def the_previous_chain_does_not_hide_a_lost_write(c):
     time.sleep(0.3)
     refuse(c.chains()[-1])
     assert c.archiver.wait(PATIENCE_S) != 0 and "stopped before the newest writes" in c.said()
+    assert [row["state"] for row in c.rows()] == ["restorable"] * 4, c.rows()
     shutil.rmtree(Path("archive", c.chains()[-1]))
     c.start_archiver()  # It continues the previous chain, and then replaces the one that failed.
     c.await_chain(5)
