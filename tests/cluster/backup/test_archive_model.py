@@ -97,12 +97,8 @@ class Model:
         yield
         period[1] = time.time()
 
-    @contextlib.contextmanager
-    def interruption(self, *kinds):
-        """Begins at the end of what is stored, because another fault may keep the archiver from saving the rest."""
-        with self.period("interrupted", "delayed", *kinds):
-            self.periods["interrupted"][-1][0] = min(time.time(), seconds(self.c.rows()[-1]["until"]))
-            yield
+    def stored_until(self):
+        return min(time.time(), seconds(self.c.rows()[-1]["until"]))
 
     def within(self, kind, moment, after_s=0):
         return any(began - 2 <= moment <= ended + after_s for began, ended in self.periods[kind])
@@ -155,7 +151,9 @@ class Model:
 
     @contextlib.contextmanager
     def wrong_clocks(self):
-        with self.interruption("mislabelled"):
+        with self.period("interrupted", "delayed", "mislabelled"):
+            # An archiver that reads earlier entries only after the jump gives them wrong times too.
+            self.periods["interrupted"][-1][0] = self.stored_until()
             self.c.set_clock_error(self.random.choice((-HOUR, HOUR)))
             yield
             time.sleep(5)
@@ -198,7 +196,7 @@ class Model:
 
     def reseal(self):
         Path("proof").write_text(self.c.kluisd("--operator-token", "seal"))
-        with self.interruption():
+        with self.period("interrupted", "delayed"):
             if not self.c.succeeds("operator reseal --provider file --file new-seal --proof-file proof"):
                 return False
             shutil.copy("new-seal", "seal")
@@ -267,6 +265,9 @@ class Model:
     def play(self, fault, changes):
         print(stamp(time.time()), fault.__name__, *(change.__name__ for change in changes), flush=True)
         interruptions = len(self.periods["interrupted"])
+        # After a reseal, the archiver cannot read again what it has missed or lost while it was stopped.
+        stops = {self.absent_archiver, self.kill_archiver, self.replace_archiver} & {fault, *changes}
+        missed_from = self.stored_until() if stops and self.reseal in changes else float("inf")
         with self.period(*(() if self.follows_changes else ("interrupted", "delayed"))):
             with fault():
                 time.sleep(2 * self.random.random())
@@ -277,7 +278,7 @@ class Model:
                 until(change.__name__, change)
         for period in self.periods["interrupted"][interruptions:]:
             self.catch_up()
-            period[1] = time.time()
+            period[:] = min(period[0], missed_from), time.time()
 
     def catch_up(self):
         moment = time.time()
