@@ -84,6 +84,28 @@ static enum kl_status open_intact(struct kl_open_archive *archive,
     return st == KL_IO || st == KL_NO_MEMORY || st == KL_UNAVAILABLE ? st : KL_OK;
 }
 
+/* Takes all that a group's earlier chain has, if the clocks were set back between that chain and the
+ * chosen one. It ended first, whatever its clocks showed. */
+static void ignore_wrong_times(struct kl_cluster_replay *r, uint16_t group)
+{
+    struct kl_replay *replay = &r->groups[group];
+    const struct kl_archive_chain *earlier = replay->chain->listed;
+    const struct kl_archive_chain *next = kl_archive_set_back(&r->archive->catalog, earlier);
+    const struct kl_archive_file *last = &earlier->files[earlier->files_n - 1];
+
+    if (next == NULL || next > r->chain->listed) {
+        return;
+    }
+    replay->to_ms = UINT64_MAX;
+    replay->run = *kl_checked_run(replay->chain, group, UINT64_MAX);
+    if (replay->run.until_ms > next->start_ms) {
+        /* The cluster time was not set back, so it converts the old calendar time into the new one. */
+        const uint64_t cluster_ms = replay->run.until_ms + last->cluster_ms - last->newest_ms;
+
+        replay->run.until_ms = cluster_ms + next->files[0].newest_ms - next->files[0].cluster_ms;
+    }
+}
+
 enum kl_status kl_cluster_replay_find(struct kl_cluster_replay *r, uint16_t group,
                                       struct kl_why *why)
 {
@@ -109,11 +131,8 @@ enum kl_status kl_cluster_replay_find(struct kl_cluster_replay *r, uint16_t grou
         r->groups[group].chain = chain;
         r->groups[group].run = *run;
     }
-    /* An earlier chain ended before this one started, whatever its clocks showed. */
-    if (run != NULL && chain != r->chain &&
-        kl_archive_set_back(&r->archive->catalog, chain->listed) != NULL &&
-        run->until_ms > r->chain->listed->start_ms) {
-        r->groups[group].run.until_ms = r->chain->listed->start_ms;
+    if (run != NULL && chain != r->chain) {
+        ignore_wrong_times(r, group);
     }
     return KL_OK;
 }

@@ -1,5 +1,6 @@
 """test_archive_weeks.py KLUISD KLUIS SHIFTED_CLOCK: runs an archiver for simulated weeks, also with wrong clocks."""
 import os
+import re
 import shutil
 import sys
 import time
@@ -116,10 +117,20 @@ def wrong_clocks_do_not_hide_later_writes(c):
     before = len(c.chains())
     c.set_clock_error(DAY)
     c.await_archived(time.time() + HOUR)
+    c.await_archived(c.write("ahead") + DAY)
     c.set_clock_error(0)
     c.await_chain(before)
     c.write("newest")
     c.stop_archiver()
+
+
+def a_group_without_its_new_base_keeps_writes_under_wrong_clocks(c):
+    folder = c.chains()[-1]
+    start = seconds(folder.split("/")[1].split("-")[0])
+    said = c.restore("--to", stamp(start + 0.0011), "--cluster", folder, "--newest-per-group")
+    assert c.value() == "ahead", said
+    reached = [seconds(text) for text in re.findall(r"falls short: its vaults are as of (\S+)", said)]
+    assert reached and all(start - PATIENCE_S < moment < start for moment in reached), said
 
 
 def main():
@@ -141,6 +152,7 @@ def main():
                                        ("1", "weeks", ("--to", stamp(kept_since)))):
             c.restore(*options, source=source)
             assert c.value() == value, (c.value(), value)
+        a_group_without_its_new_base_keeps_writes_under_wrong_clocks(c)
 
 
 if __name__ == "__main__":
