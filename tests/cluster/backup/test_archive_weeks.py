@@ -27,10 +27,9 @@ class Site(Archived, ShiftedCluster):
         return self.kluis("secret show --vault-name team --name db")["value"]
 
 
-def refuse(folder, chains=0):
-    """Makes rclone fail for the files of one folder, as soon as the archive has that many chains."""
-    Path("rclone.new").write_text(f'#!/bin/sh\ncase "$*" in *"{folder}"*)\n'
-                                  f'[ "$(ls -d archive/*/*/ | wc -l)" -lt {chains} ] || exit 1 ;; esac\n'
+def hold(folder):
+    """Makes rclone wait with the files of one folder, until a later call names another."""
+    Path("rclone.new").write_text(f'#!/bin/sh\ncase "$*" in *"{folder}"*) sleep 0.1; exec "$0" "$@" ;; esac\n'
                                   f'exec {shutil.which("rclone")} "$@"\n')
     os.chmod("rclone.new", 0o700)
     os.rename("rclone.new", "rclone")
@@ -43,7 +42,7 @@ def weekly_chains_overlap(c):
     c.destination = "archive"
     for week in range(3):
         if week == 2:
-            refuse(c.chains()[week], chains=4)  # A chain whose uploads already fail would get no successor.
+            hold(c.chains()[week])
         for _ in range(2):  # The nodes would forget an archiver that is silent for a whole week.
             c.write(week)
             c.skip(3.5 * DAY + HOUR)
@@ -51,11 +50,11 @@ def weekly_chains_overlap(c):
 
 
 def the_previous_chain_does_not_hide_a_lost_write(c):
-    refuse(c.chains()[-1].split("/")[0])  # This is the folder of all chains.
+    hold(c.chains()[-1].split("/")[0])  # This is the folder of all chains.
     c.write("not-stored")
     c.archiver.terminate()
     time.sleep(0.3)
-    refuse(c.chains()[-1])
+    hold(c.chains()[-1])
     assert c.archiver.wait(PATIENCE_S) != 0 and "stopped before the newest writes" in c.said()
     assert [row["state"] for row in c.rows()] == ["restorable"] * 4, c.rows()
     shutil.rmtree(Path("archive", c.chains()[-1]))
