@@ -347,6 +347,7 @@ class Model:
 
     def compare_samples(self):
         """Compares the monitoring and the promise with the time that each group's restore reaches."""
+        east_behind = []
         for sample in self.samples:
             done = self.with_either_seal("--check", "--newest-per-group", source=sample.folder)
             assert done.returncode == 0, (sample, done)
@@ -356,13 +357,19 @@ class Model:
             if sample.lag_s is not None:
                 limit = sample.moment - sample.lag_s
                 archived = max(h.steps[h.last_acknowledged(limit - 1)][1] for h in self.histories)
-                assert min(reached.values()) >= archived - ROUNDING_S, (stamp(sample.moment), sample, done.stdout)
+                behind = {group for group, moment in reached.items() if moment < archived - ROUNDING_S}
+                # A region that has just returned ends at its loss. A restore shows whether it lacks a write.
+                if behind == {EAST} and self.within("east", sample.moment, PROMISED_S):
+                    east_behind.append(sample)
+                else:
+                    assert not behind, (stamp(sample.moment), sample, done.stdout)
             for group, moment in reached.items() if not self.within("delayed", sample.moment, PROMISED_S) else ():
                 assert (moment >= sample.moment - PROMISED_S
                         or group == EAST and self.within("east", sample.moment, PROMISED_S)), (sample, done.stdout)
         trusted = [sample for sample in self.samples if sample.lag_s is not None]
         assert len(trusted) >= 3, self.samples
-        for sample in self.random.sample(trusted, 3):
+        for sample in self.random.sample(trusted, 3) + east_behind:
+            print(stamp(sample.moment), sample, "with the east behind" if sample in east_behind else "", flush=True)
             done = self.with_either_seal("--newest-per-group", source=sample.folder)
             if done.returncode != 0:  # The sample was taken after a torn upload.
                 assert "is truncated or still being uploaded" in done.stdout and "--withdrawals" in done.stderr, done
