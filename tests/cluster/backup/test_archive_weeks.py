@@ -27,9 +27,11 @@ class Site(Archived, ShiftedCluster):
         return self.kluis("secret show --vault-name team --name db")["value"]
 
 
-def hold(folder):
-    """Makes rclone wait with the files of one folder, until a later call names another."""
-    Path("rclone.new").write_text(f'#!/bin/sh\ncase "$*" in *"{folder}"*) sleep 0.1; exec "$0" "$@" ;; esac\n'
+def hold(folder, quick=False):
+    """Makes rclone wait with the files of one folder, until a later call names another. `quick` stores the other
+    files with cp: on a busy machine, two starts of rclone outlast the seconds that a stopping archiver waits."""
+    copy = '*copyto*) to=${!#}; exec cp "${@: -2:1}" "${to#far:}" ;;' if quick else ""
+    Path("rclone.new").write_text(f'#!/bin/bash\ncase "$*" in *"{folder}"*) sleep 0.1; exec "$0" "$@" ;; {copy} esac\n'
                                   f'exec {shutil.which("rclone")} "$@"\n')
     os.chmod("rclone.new", 0o700)
     os.rename("rclone.new", "rclone")
@@ -54,7 +56,7 @@ def the_previous_chain_does_not_hide_a_lost_write(c):
     c.write("not-stored")
     c.archiver.terminate()
     time.sleep(0.3)
-    hold(c.chains()[-1])
+    hold(c.chains()[-1], quick=True)
     assert c.archiver.wait(PATIENCE_S) != 0 and "stopped before the newest writes" in c.said()
     assert [row["state"] for row in c.rows()] == ["restorable"] * 4, c.rows()
     shutil.rmtree(Path("archive", c.chains()[-1]))
