@@ -131,13 +131,36 @@ static bool jumps(const struct kl_archive_chain *c, const struct kl_archive_file
     return f != c->files && f->newest_ms > f[-1].newest_ms + duration_ms(f) + KL_ARCHIVE_JUMP_MS;
 }
 
-bool kl_archive_is_skipped(const struct kl_archive_catalog *catalog,
-                           const struct kl_archive_chain *c, const struct kl_archive_file *f)
+static bool is_skipped(const struct kl_archive_catalog *catalog, const struct kl_archive_chain *c,
+                       const struct kl_archive_file *f)
 {
     /* If the cluster has run at a time that was skipped, the clocks were wrong on one side. */
     return jumps(c, f) && f->newest_ms >= f[-1].newest_ms + 2 * duration_ms(f) &&
            has_chain_between(catalog, c, f[-1].newest_ms + duration_ms(f),
                              f->newest_ms - duration_ms(f));
+}
+
+bool kl_archive_next_part(const struct kl_archive_catalog *catalog,
+                          const struct kl_archive_chain *c, struct kl_archive_period *rest,
+                          struct kl_archive_part *out)
+{
+    if (rest->from_ms > rest->until_ms) {
+        return false;
+    }
+    *out = (struct kl_archive_part){rest->from_ms, rest->until_ms, false};
+    for (size_t i = 1; i < c->usable_n; i++) {
+        const struct kl_archive_file *f = &c->files[i];
+        const uint64_t jump_ms = f[-1].newest_ms;
+
+        if (jump_ms < rest->until_ms && rest->from_ms <= f->newest_ms &&
+            is_skipped(catalog, c, f)) {
+            out->skipped = rest->from_ms > jump_ms;
+            out->until_ms = out->skipped ? f->newest_ms : jump_ms;
+            break;
+        }
+    }
+    rest->from_ms = out->until_ms + 1;
+    return true;
 }
 
 /* What a chain has of one calendar time. */
@@ -160,7 +183,7 @@ static struct claim claim_of(const struct kl_archive_catalog *catalog,
     if (!jumps(c, f)) {
         return (struct claim){true, false, (int64_t)(f->cluster_ms - (f->newest_ms - to_ms))};
     }
-    return (struct claim){!kl_archive_is_skipped(catalog, c, f), true, (int64_t)f->cluster_ms};
+    return (struct claim){!is_skipped(catalog, c, f), true, (int64_t)f->cluster_ms};
 }
 
 /* Returns a chain that started after the cluster time, but before the calendar time; or NULL. */

@@ -46,10 +46,15 @@ struct kl_archive_shared kl_archive_newest_shared(const struct kl_archive_catalo
  * have files. */
 const struct kl_archive_chain *kl_archive_set_back(const struct kl_archive_catalog *catalog,
                                                    const struct kl_archive_chain *c);
-/* Returns true if wrong clocks have jumped forward in this file of `c`. The chain then cannot restore
- * the times after the previous file's NEWEST, up to this one's. */
-bool kl_archive_is_skipped(const struct kl_archive_catalog *catalog,
-                           const struct kl_archive_chain *c, const struct kl_archive_file *f);
+
+struct kl_archive_part {
+    uint64_t from_ms, until_ms;
+    bool skipped; /* Wrong clocks have jumped over these times, so the chain cannot restore them. */
+};
+/* Takes the first part off a period of `c`. Returns false if nothing is left of the period. */
+bool kl_archive_next_part(const struct kl_archive_catalog *catalog,
+                          const struct kl_archive_chain *c, struct kl_archive_period *rest,
+                          struct kl_archive_part *out);
 /* Works like kl_archive_last_time(), without the times that wrong clocks have jumped over. */
 uint64_t kl_archive_last_reliable_time(const struct kl_archive_catalog *catalog,
                                        const struct kl_archive_chain *chain, uint64_t limit_ms);

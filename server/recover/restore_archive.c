@@ -24,6 +24,7 @@ struct search {
 static void show(const struct kl_archive_catalog *catalog)
 {
     struct kl_archive_period period;
+    struct kl_archive_part part;
     struct kl_why why;
 
     for (size_t i = 0; i < catalog->n; i++) {
@@ -33,8 +34,12 @@ static void show(const struct kl_archive_catalog *catalog)
             (void)printf("found cluster %s\n", c->cluster);
         }
         for (size_t at = 0; kl_archive_next_period(c, &at, &period);) {
-            (void)printf("  %s to %s, seal %s\n", kl_exact_time(period.from_ms).text,
-                         kl_exact_time(period.until_ms).text, c->seal);
+            while (kl_archive_next_part(catalog, c, &period, &part)) {
+                if (!part.skipped) {
+                    (void)printf("  %s to %s, seal %s\n", kl_exact_time(part.from_ms).text,
+                                 kl_exact_time(part.until_ms).text, c->seal);
+                }
+            }
         }
         if (c->files_n == 0) {
             (void)printf("  %s has no segments, and may be incomplete\n", c->folder.text);
@@ -166,7 +171,7 @@ static bool choose_chain(struct search *s)
     if (s->listed == NULL || kl_archive_files_for_metadata(s->listed, s->to_ms) == 0) {
         (void)kl_explain(&s->why, "--to: no period of the archive contains %s%s",
                          kl_exact_time(s->to_ms).text,
-                         was_skipped(s) ? ", because wrong clocks jumped over that time" : "");
+                         was_skipped(s) ? ", which wrong clocks have jumped over" : "");
         s->listed = NULL;
         suggest_time(s, 0, s->to_ms, "");
         return false;

@@ -52,42 +52,21 @@ static void add_partial(struct table *t, uint64_t until_ms, uint64_t at_least_ms
     }
 }
 
-/* Adds a period of the chain, and in it the times that wrong clocks have jumped over. */
-static void add_period(struct table *t, struct kl_archive_period period)
-{
-    const struct kl_archive_chain *chain = t->chain;
-
-    for (size_t i = 1; i < chain->usable_n && period.from_ms <= period.until_ms; i++) {
-        const struct kl_archive_file *f = &chain->files[i];
-        const uint64_t jump_ms = f[-1].newest_ms;
-
-        if (jump_ms >= period.until_ms || f->newest_ms < period.from_ms ||
-            !kl_archive_is_skipped(t->catalog, chain, f)) {
-            continue;
-        }
-        if (period.from_ms <= jump_ms) {
-            add_row(t, "restorable", period.from_ms, jump_ms);
-        }
-        add_row(t, "skipped", period.from_ms > jump_ms ? period.from_ms : jump_ms, f->newest_ms);
-        period.from_ms = f->newest_ms + 1;
-    }
-    if (period.from_ms <= period.until_ms) {
-        add_row(t, "restorable", period.from_ms, period.until_ms);
-    }
-}
-
 static void add_rows(struct table *t)
 {
     const struct kl_archive_chain *chain = t->chain;
     const struct kl_archive_file *last = &chain->files[chain->files_n - 1];
     struct kl_archive_period period;
+    struct kl_archive_part part;
 
     t->has_bytes = false;
     for (size_t at = 0; kl_archive_next_period(chain, &at, &period);) {
         /* Each chain starts with a moment in which its bases are still being taken. */
         add_partial(t, period.from_ms, t->has_bytes ? 1 : KL_ARCHIVE_LAGGING_MS);
         add_gap(t, period.from_ms);
-        add_period(t, period);
+        while (kl_archive_next_part(t->catalog, chain, &period, &part)) {
+            add_row(t, part.skipped ? "skipped" : "restorable", part.from_ms, part.until_ms);
+        }
     }
     add_partial(t, kl_archive_end_ms(chain), t->has_bytes ? KL_ARCHIVE_LAGGING_MS : 0);
     if (chain->usable_n != chain->files_n) {

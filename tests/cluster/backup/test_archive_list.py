@@ -43,14 +43,14 @@ def main():
     # After a gap, the clocks are an hour behind for a while.
     before = (0, (10, 10)), (50, (60, 60), (100, 100))
     listed = [("restorable", 0, 10), ("gap", 10, 50), ("restorable", 50, 100),
-              ("restorable", -3500, -3495), ("skipped", -3495, 130)]
+              ("restorable", -3500, -3495), ("skipped", -3494.999, 130)]
     assert (found := rows(*before, (-3500, (-3495, 110), (130, 130)))) == listed, found
     found = rows(*before, (-3500, (-3495, 110), (130, 130), (140, 140)))
     assert found == [*listed, ("restorable", 130.001, 140)], found
 
     # The clocks are an hour ahead for a while.
     found = rows((0, (10, 10), (3620, 20), (3630, 30)), (40, (50, 50)))
-    assert found == [("restorable", 0, 10), ("skipped", 10, 3620), ("restorable", 3620.001, 3630),
+    assert found == [("restorable", 0, 10), ("skipped", 10.001, 3620), ("restorable", 3620.001, 3630),
                      ("restorable", 40, 50)], found
 
 

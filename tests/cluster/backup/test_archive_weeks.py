@@ -130,6 +130,8 @@ def a_group_without_its_new_base_keeps_writes_under_wrong_clocks(c):
     start = seconds(folder.split("/")[1].split("-")[0])
     said = c.restore("--to", stamp(start + 0.0011), "--cluster", folder, "--newest-per-group")
     assert c.value() == "ahead", said
+    listed = [(seconds(since), seconds(end)) for since, end in re.findall(r"^  (\S+Z) to (\S+Z),", said, re.M)]
+    assert listed and not any(since <= start + DAY / 2 <= end for since, end in listed), said
     reached = [seconds(text) for text in re.findall(r"falls short: its vaults are as of (\S+)", said)]
     assert reached and all(start - PATIENCE_S < moment < start for moment in reached), said
 
