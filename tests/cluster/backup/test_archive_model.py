@@ -362,7 +362,7 @@ class Model:
                 if behind == {EAST} and self.within("east", sample.moment, PROMISED_S):
                     east_behind.append(sample)
                 else:
-                    assert not behind, (stamp(sample.moment), sample, done.stdout)
+                    assert reached and not behind, (stamp(sample.moment), sample, done.stdout)
             for group, moment in reached.items() if not self.within("delayed", sample.moment, PROMISED_S) else ():
                 assert (moment >= sample.moment - PROMISED_S
                         or group == EAST and self.within("east", sample.moment, PROMISED_S)), (sample, done.stdout)
