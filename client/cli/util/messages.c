@@ -62,6 +62,17 @@ int kl_cli_complain(struct kl_cli *cli, int code, const char *format, ...)
     return code;
 }
 
+void kl_cli_fall_short(struct kl_cli *cli, const char *format, ...)
+{
+    va_list args;
+    const char *message;
+
+    va_start(args, format);
+    message = kl_cli_vformat(cli, format, args);
+    va_end(args);
+    cli->shortfall = kl_cli_complain(cli, KL_CLI_PARTIAL, "%s", message);
+}
+
 const char *kl_cli_exit_reason(int code)
 {
     switch (code) {

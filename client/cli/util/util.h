@@ -45,6 +45,10 @@ void kl_cli_warn_of_settings(const struct kl_cli *cli, const struct kluis_settin
  * KL_CLI_OK the line is a warning, which --only-show-errors suppresses. */
 int kl_cli_complain(struct kl_cli *cli, int code, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
+/* Reports that a part of the request is not carried out. The command continues, and exits with
+ * KL_CLI_PARTIAL unless it fails. A copy from kl_cli_scratch() does not pass that on. */
+void kl_cli_fall_short(struct kl_cli *cli, const char *format, ...)
+    __attribute__((format(printf, 2, 3)));
 /* Prints the command's name and a colon to standard error, as the start of a message. */
 void kl_cli_print_prefix(const struct kl_cli *cli);
 /* Records an error for kl_cli_print_json_error(). `status` and `cause` are NULL for a local
