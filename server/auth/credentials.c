@@ -9,6 +9,8 @@
 #include <openssl/err.h>
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
+#include <string.h>
+#include <utf8proc.h>
 
 /* ---- client secrets ---- */
 
@@ -102,6 +104,30 @@ static enum kl_status derive(struct kl_bytes verifier, struct kl_bytes password,
     return st;
 }
 
+bool kl_password_compose(struct kl_bytes password, struct kl_password *out)
+{
+    enum { NFC = UTF8PROC_STABLE | UTF8PROC_COMPOSE, POINTS_MAX = 2 * KL_PASSWORD_MAX };
+    /* These calls use this buffer, whereas utf8proc_NFC() would leave copies on the heap. The
+     * extra element is for the NUL that utf8proc_reencode() appends. */
+    utf8proc_int32_t points[POINTS_MAX + 1];
+    utf8proc_ssize_t n = password.len > KL_PASSWORD_MAX
+                             ? -1
+                             : utf8proc_decompose(password.ptr, (utf8proc_ssize_t)password.len,
+                                                  points, POINTS_MAX, (utf8proc_option_t)NFC);
+    bool ok = n >= 0 && n <= POINTS_MAX;
+
+    for (utf8proc_ssize_t i = 0; ok && i < n; i++) {
+        ok = utf8proc_category(points[i]) != UTF8PROC_CATEGORY_CC && points[i] != 0xfeff &&
+             points[i] != 0xfffd;
+    }
+    n = ok ? utf8proc_reencode(points, n, (utf8proc_option_t)NFC) : -1;
+    ok = n >= 0 && n <= KL_PASSWORD_MAX;
+    out->len = ok ? (size_t)n : 0;
+    memcpy(out->bytes, points, out->len);
+    kl_wipe(points, sizeof points);
+    return ok;
+}
+
 enum kl_status kl_password_hash(const uint8_t salt[16], struct kl_bytes password,
                                 struct kl_buf *verifier)
 {
@@ -116,7 +142,7 @@ enum kl_status kl_password_hash(const uint8_t salt[16], struct kl_bytes password
     return st;
 }
 
-enum kl_status kl_password_check(struct kl_bytes verifier, struct kl_bytes password, bool *right)
+static enum kl_status check_bytes(struct kl_bytes verifier, struct kl_bytes password, bool *right)
 {
     const bool fips = kl_fips_only();
     const bool known = verifier.len != 0 && !(fips && verifier.ptr[0] == SCRYPT);
@@ -140,5 +166,20 @@ enum kl_status kl_password_check(struct kl_bytes verifier, struct kl_bytes passw
     same = CRYPTO_memcmp(key, verifier.ptr + verifier.len - KEY_LEN, KEY_LEN) == 0;
     *right = st == KL_OK && known && same;
     kl_wipe(key, sizeof key);
+    return st;
+}
+
+enum kl_status kl_password_check(struct kl_bytes verifier, struct kl_bytes password, bool *right)
+{
+    struct kl_password composed;
+    /* A password that was set below feature level 20 was hashed as it was given. */
+    enum kl_status st = check_bytes(verifier, password, right);
+
+    if (st == KL_OK && !*right && kl_password_compose(password, &composed) &&
+        (composed.len != password.len ||
+         (password.len != 0 && CRYPTO_memcmp(composed.bytes, password.ptr, password.len) != 0))) {
+        st = check_bytes(verifier, kl_bytes_of(composed.bytes, composed.len), right);
+    }
+    kl_wipe(&composed, sizeof composed);
     return st;
 }

@@ -38,13 +38,25 @@ bool kl_secret_digest_eq(struct kl_bytes kept, const uint8_t digest[KL_SECRET_DI
     ", or it has a scrypt hash, which the node's FIPS policy forbids; then an administrator must " \
     "reset the password"
 
+#define KL_PASSWORD_MIN 12
+#define KL_PASSWORD_MAX 1024
+
+/* A password in Unicode's composed form (NFC), which keyboards produce. The holder wipes it. */
+struct kl_password {
+    uint8_t bytes[KL_PASSWORD_MAX];
+    size_t len;
+};
+/* Composes a password. Returns false unless it is UTF-8 text of at most KL_PASSWORD_MAX bytes in
+ * both forms, without control characters, byte order marks or replacement characters. */
+KL_MUST_USE bool kl_password_compose(struct kl_bytes password, struct kl_password *out);
+
 /* Hashes a password with scrypt (RFC 7914), which takes 60 to 150 ms and 32 MiB, and appends the
  * verifier to be stored. If kl_fips_only(), it uses PBKDF2 instead, which needs feature level 19.
  * The verifier records its costs, so they can be raised later. Fails with KL_NO_MEMORY or
  * KL_CRYPTO. */
 KL_MUST_USE enum kl_status kl_password_hash(const uint8_t salt[16], struct kl_bytes password,
                                             struct kl_buf *verifier);
-/* Sets *right if the password matches the verifier. An empty verifier never matches but takes the
+/* Sets *right if the password matches the verifier, as given or composed. An empty verifier never matches but takes the
  * same time, so the timing does not reveal whether a user exists. If kl_fips_only(), a scrypt
  * verifier counts as an empty one. Returns KL_CORRUPT if the verifier is malformed or its costs
  * exceed 256 MiB or 3,000,000 iterations. */

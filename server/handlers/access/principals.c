@@ -208,19 +208,52 @@ static enum kl_status drop_federated(struct kl_call *call, struct kl_changes *ch
 
 /* ---- passwords ---- */
 
+static enum kl_status compose_password(struct kl_call *call, const char *password,
+                                       struct kl_password *out)
+{
+    const struct kl_bytes given = kl_bytes_str(password);
+
+    if (given.len <= KL_PASSWORD_MAX && !kl_password_compose(given, out)) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "password",
+                             "the password could not be typed, because it is not UTF-8 text of up "
+                             "to 1024 bytes or has a control character; save it as UTF-8");
+    }
+    return given.len > KL_PASSWORD_MAX || out->len < KL_PASSWORD_MIN
+               ? kl_call_field(call, KL_INVALID_ARGUMENT, "password",
+                               "the password must have 12 to 1024 bytes")
+               : KL_OK;
+}
+
+static bool is_same_password(const char *a, const char *b)
+{
+    struct kl_password both[2];
+    const bool same = kl_password_compose(kl_bytes_str(a), &both[0]) &&
+                      kl_password_compose(kl_bytes_str(b), &both[1]) &&
+                      both[0].len == both[1].len &&
+                      CRYPTO_memcmp(both[0].bytes, both[1].bytes, both[0].len) == 0;
+
+    kl_wipe(both, sizeof both);
+    return same;
+}
+
 static enum kl_status make_password(struct kl_call *call, const char *password,
                                     struct kl_buf *verifier, char id[KL_UUID_LEN + 1],
                                     Kluis__Item__Credential *out)
 {
-    const size_t n = strlen(password);
+    struct kl_password composed = {.len = 0};
     uint8_t salt[16];
-    enum kl_status st = n < KL_PASSWORD_MIN || n > KL_PASSWORD_MAX
-                            ? kl_call_field(call, KL_INVALID_ARGUMENT, "password",
-                                            "the password must have 12 to 1024 bytes")
-                            : call->entropy->fill(call->entropy->ctx, salt, sizeof salt);
+    uint32_t level = KL_LEVEL_1;
+    struct kl_bytes hashed;
+    enum kl_status st = compose_password(call, password, &composed);
 
+    st = st == KL_OK ? kl_call_level(call, &level) : st;
+    /* A node of an earlier release checks a login's password only as it is given. */
+    hashed =
+        level >= KL_LEVEL_20 ? kl_bytes_of(composed.bytes, composed.len) : kl_bytes_str(password);
+    st = st == KL_OK ? call->entropy->fill(call->entropy->ctx, salt, sizeof salt) : st;
     st = st == KL_OK && kl_fips_only() ? kl_call_needs_level(call, KL_LEVEL_19) : st;
-    st = st == KL_OK ? kl_password_hash(salt, kl_bytes_str(password), verifier) : st;
+    st = st == KL_OK ? kl_password_hash(salt, hashed, verifier) : st;
+    kl_wipe(&composed, sizeof composed);
     st = st == KL_OK
              ? kl_uuid_derive("kluis credential", kl_bytes_of(call->request_id, KL_ID_LEN), id)
              : st;
@@ -637,8 +670,7 @@ enum kl_status kl_plan_principal_change_password(struct kl_call *call, struct kl
         return st == KL_OK ? kl_plan_gone(call, "request_id", "the request has expired", plan) : st;
     }
     st = st == KL_OK ? kl_login_confirm_password(call, req->current_password) : st;
-    if (st == KL_OK && strlen(req->password) == strlen(req->current_password) &&
-        CRYPTO_memcmp(req->password, req->current_password, strlen(req->password)) == 0) {
+    if (st == KL_OK && is_same_password(req->password, req->current_password)) {
         st = kl_call_field(call, KL_INVALID_ARGUMENT, "password",
                            "the new password must differ from the current one");
     }

@@ -8,8 +8,6 @@
 #define KL_PRINCIPAL_NAME_MAX 120
 #define KL_CREDENTIALS_MAX    20
 #define KL_CREDENTIAL_LIFE_MS (730 * KL_DAY_MS)
-#define KL_PASSWORD_MIN       12
-#define KL_PASSWORD_MAX       1024
 
 /* Puts a principal that the call creates or changes into the response's field "principal". */
 KL_MUST_USE enum kl_status kl_respond_principal(struct kl_call *call,

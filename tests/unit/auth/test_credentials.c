@@ -160,6 +160,32 @@ TEST(passwords, hash_and_check)
     kl_buf_wipe(&two);
 }
 
+TEST(passwords, composed_and_stored_forms)
+{
+    static const char composed[] = "gr\xc3\xbcne Birnen", decomposed[] = "gru\xcc\x88ne Birnen";
+    static const char *const stored[] = {decomposed, "gr\xfcne Birnen"};
+    static const char *const no_text[] = {
+        "gr\xfcne", "a\tb", "a\r", "\xef\xbb\xbfz", "\xef\xbf\xbd", "\xed\xa0\x80", "\xc2\x85"};
+    const uint8_t salt[16] = {1};
+    struct kl_buf verifier = KL_BUF(128);
+    struct kl_password made;
+
+    CHECK(kl_password_compose(kl_bytes_str(decomposed), &made));
+    CHECK(kl_bytes_eq(kl_bytes_of(made.bytes, made.len), kl_bytes_str(composed)));
+    CHECK_OK(kl_password_hash(salt, kl_bytes_str(composed), &verifier));
+    CHECK(is_right(kl_buf_bytes(&verifier), decomposed));
+    for (size_t i = 0; i < sizeof no_text / sizeof no_text[0]; i++) {
+        CHECK(!kl_password_compose(kl_bytes_str(no_text[i]), &made));
+    }
+    /* Earlier releases hashed any bytes. */
+    for (size_t i = 0; i < 2; i++) {
+        kl_buf_clear(&verifier);
+        CHECK_OK(kl_password_hash(salt, kl_bytes_str(stored[i]), &verifier));
+        CHECK(is_right(kl_buf_bytes(&verifier), stored[i]));
+    }
+    kl_buf_wipe(&verifier);
+}
+
 /* Debian 12 has no FIPS provider, so only the detection is replaced. tests/fips has a real one. */
 static bool fips_only;
 bool __wrap_kl_fips_only(void);
