@@ -64,8 +64,8 @@ enum kl_cli_kind {
     KL_KIND_BOOL,   /* Either true or false; the option without a value means true. */
     KL_KIND_NUMBER, /* A number from min to max. */
     KL_KIND_DAYS,   /* A number of days. The cluster, not the parser, enforces min and max. */
-    KL_KIND_TIME,   /* A time in a format of kl_datetime_parse(), or "" for none. */
-    KL_KIND_PAST,   /* A time in a format of kl_cli_past_time_parse(), stored in milliseconds. */
+    KL_KIND_TIME,   /* A time in a format of kl_user_time_read(), or "" for none. */
+    KL_KIND_PAST,   /* A time in a format of kl_cli_past_time_read(), stored in milliseconds. */
     KL_KIND_SPAN,   /* A duration such as 5s, 500ms or 2m, stored in milliseconds. */
     KL_KIND_PERIOD, /* A duration after which data is removed. It refuses the ambiguous unit m. */
     KL_KIND_TAGS,   /* KEY=VALUE or KEY words, up to the next option. */

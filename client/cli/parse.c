@@ -151,13 +151,6 @@ static int bad_value(const struct parser *p, const struct kl_cli_option *o, cons
         (void)snprintf(what, sizeof what, "%s must be a number from %llu to %llu, not", o->name,
                        (unsigned long long)o->min, (unsigned long long)o->max);
         break;
-    case KL_KIND_TIME:
-        (void)snprintf(
-            what, sizeof what,
-            "%s must be a date such as 2026-01-02, or a time with a zone such as "
-            "2026-01-02T03:04:05Z or 2026-01-02T03:04+02:00, in the years 1970 to 9999, not",
-            o->name);
-        break;
     case KL_KIND_SPAN:
         (void)snprintf(
             what, sizeof what,
@@ -168,12 +161,6 @@ static int bad_value(const struct parser *p, const struct kl_cli_option *o, cons
         (void)snprintf(what, sizeof what,
                        "%s must be a duration of up to %llud, such as 180d, 12h or 90min, not",
                        o->name, (unsigned long long)(o->max / KL_CLI_DAY_MS));
-        break;
-    case KL_KIND_PAST:
-        (void)snprintf(what, sizeof what,
-                       "%s must be a time such as 2026-01-02T14:05:00Z, a local time that occurs "
-                       "exactly once, such as 14:05 or 2026-01-02T14:05, or an age such as 2h, not",
-                       o->name);
         break;
     case KL_KIND_TAGS:
         (void)snprintf(what, sizeof what, "%s takes KEY=VALUE or KEY, not", o->name);
@@ -278,6 +265,27 @@ static int take_words(const struct parser *p, const struct kl_cli_option *o, con
     return KL_CLI_OK;
 }
 
+static int take_time(const struct parser *p, const struct kl_cli_option *o, const char *text)
+{
+    const bool past = o->kind == KL_KIND_PAST;
+    struct kl_user_time time = {0, 0};
+    const char *why = past              ? kl_cli_past_time_read(text, kl_cli_wall_ms(), &time)
+                      : text[0] == '\0' ? NULL
+                                        : kl_user_time_read(text, 0, &time);
+
+    if (why != NULL) {
+        return usage(p->cli,
+                     kl_cli_format(p->cli, "%s must be a time%s, not \"%s\": %s", o->name,
+                                   past ? " or an age such as 2h" : "", text, why),
+                     NULL, NULL);
+    }
+    /* The end of a period includes all of the day, minute or second that it names. */
+    p->cli->args.number[o->id] = !past                   ? time.ms / 1000
+                                 : o->id == KL_OPT_UNTIL ? time.last_ms
+                                                         : time.ms;
+    return KL_CLI_OK;
+}
+
 /* Parses and stores one value of an option. A secret value is copied and then wiped from argv,
  * which removes it from the process list. */
 static int take_value(const struct parser *p, const struct kl_cli_option *o, char *text)
@@ -294,16 +302,13 @@ static int take_value(const struct parser *p, const struct kl_cli_option *o, cha
         ok = kl_number_parse(text, 1, UINT32_MAX, &args->number[o->id]) == KL_OK;
         break;
     case KL_KIND_TIME:
-        ok = text[0] == '\0' || kl_cli_time_parse(text, &args->number[o->id]);
-        break;
+    case KL_KIND_PAST:
+        return take_time(p, o, text);
     case KL_KIND_SPAN:
         ok = kl_cli_span_parse(text, o->max, &args->number[o->id]);
         break;
     case KL_KIND_PERIOD:
         return take_period(p, o, text);
-    case KL_KIND_PAST:
-        ok = kl_cli_past_time_parse(text, kl_cli_wall_ms(), &args->number[o->id]);
-        break;
     case KL_KIND_BOOL:
         ok = kl_cli_is_choice(o->choices, text);
         args->number[o->id] = text[0] == 't';

@@ -150,7 +150,7 @@ bool kl_datetime_parse_ms(const char *text, uint64_t *ms)
 
 uint64_t kl_datetime_precision_ms(const char *text)
 {
-    const char *at = text[strspn(text, "0123456789")] == ':' ? text : strpbrk(text, "Tt ");
+    const char *at = strpbrk(text, "Tt");
     uint64_t ms = 3600000;
 
     if (at == NULL) {

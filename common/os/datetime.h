@@ -34,8 +34,7 @@ bool kl_datetime_format(uint64_t seconds, char out[KL_DATETIME_LEN]);
 /* These work like kl_datetime_parse(), with strict rules, and kl_datetime_format(), but keep the
  * milliseconds: "2026-01-02T03:04:05.678Z". */
 bool kl_datetime_parse_ms(const char *text, uint64_t *ms);
-/* Returns the length of the day, hour, minute, second or millisecond that a valid text names. It
- * also accepts a time of day without a date. */
+/* Returns the length of the day, hour, minute, second or millisecond that a valid text names. */
 uint64_t kl_datetime_precision_ms(const char *text);
 struct kl_exact_time {
     char text[KL_DATETIME_LEN + 4];

@@ -4,6 +4,7 @@
 #include "common/alloc.h"
 #include "common/names.h"
 #include "common/os/datetime.h"
+#include "common/os/user_time.h"
 
 #define NEWEST UINT64_MAX
 
@@ -498,15 +499,16 @@ static void note_continuation(const struct kl_archive_catalog *catalog, const ch
 static enum kl_status restore(struct search *s, const struct kl_config *config,
                               struct kl_restored_state *out)
 {
+    struct kl_user_time to = {0, 0};
+    const char *wrong = s->source->to == NULL ? NULL : kl_user_time_read(s->source->to, 0, &to);
     enum kl_status st;
     bool is_newest;
 
-    if (s->source->to != NULL && !kl_datetime_parse_ms(s->source->to, &s->to_ms)) {
-        (void)kl_explain(&s->why,
-                         "--to must be a time with a zone, such as 2026-01-02T14:05:00Z or "
-                         "2026-01-02T15:05:00.250+01:00");
+    if (wrong != NULL) {
+        (void)kl_explain(&s->why, "--to must be a time, not \"%s\": %s", s->source->to, wrong);
         return KL_INVALID_ARGUMENT;
     }
+    s->to_ms = s->source->to == NULL ? s->to_ms : to.ms;
     if (!kl_archive_catalog_read(s->source->from, &s->archive.catalog, &s->why)) {
         return KL_IO;
     }

@@ -80,9 +80,7 @@ static int read_options(struct search *s)
     f.operations = (char **)(uintptr_t)&a->words[a->words_of[KL_OPT_OPERATION].at];
     f.n_operations = a->words_of[KL_OPT_OPERATION].n;
     f.since_ms = a->number[KL_OPT_SINCE];
-    f.until_ms = a->given[KL_OPT_UNTIL]
-                     ? kl_cli_past_time_end(a->text[KL_OPT_UNTIL], a->number[KL_OPT_UNTIL])
-                     : 0;
+    f.until_ms = a->number[KL_OPT_UNTIL];
     if (f.since_ms > kl_cli_wall_ms()) {
         return kl_cli_complain(cli, KL_CLI_USAGE, "--since must not be in the future, but is %s",
                                kl_cli_describe_time(cli, f.since_ms, kl_cli_wall_ms()));

@@ -178,6 +178,7 @@ static void set_clock(struct history *h, const Kluis__V1__EventListResponse *pag
     struct kl_rollback *r = h->r;
     const char *to = r->cli->args.text[KL_OPT_TO_TIME];
     const uint64_t local_ms = kl_cli_wall_ms();
+    struct kl_user_time time;
     uint64_t difference_ms;
 
     h->has_clock = page->time_ms != 0;
@@ -187,7 +188,9 @@ static void set_clock(struct history *h, const Kluis__V1__EventListResponse *pag
     if (r->secret != NULL) {
         return;
     }
-    (void)kl_cli_past_time_parse(to, r->now_ms, &r->to_ms);
+    if (kl_cli_past_time_read(to, r->now_ms, &time) == NULL) {
+        r->to_ms = time.ms;
+    }
     if (difference_ms > CLOCK_DIFFERENCE_MAX_MS) {
         const uint64_t sum_ms = r->cli->args.number[KL_OPT_TO_TIME] + r->now_ms;
         uint64_t age_ms;

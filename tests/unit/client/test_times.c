@@ -5,6 +5,7 @@
 #include "client/cli/util/util.h"
 
 #include <stdlib.h>
+#include <string.h>
 
 #define NOW_MS UINT64_C(1767396600250) /* 2026-01-02T23:30:00.250Z, which is 3 January in CET. */
 #define CET    "CET-1CEST,M3.5.0,M10.5.0/3"
@@ -37,10 +38,10 @@ TEST(times, forms_and_zones)
 
     CHECK_EQ(setenv("TZ", CET, 1), 0);
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
-        uint64_t ms = 0;
-        const bool ok = kl_cli_past_time_parse(cases[i][0], NOW_MS, &ms);
+        struct kl_user_time time;
+        const bool ok = kl_cli_past_time_read(cases[i][0], NOW_MS, &time) == NULL;
 
-        CHECK_STR(ok ? kl_cli_exact_time(&cli, ms) : "refused", cases[i][1]);
+        CHECK_STR(ok ? kl_cli_exact_time(&cli, time.ms) : "refused", cases[i][1]);
     }
     kl_cli_free_all(&cli);
 }
@@ -55,18 +56,18 @@ TEST(times, a_period_includes_all_of_its_named_end)
         {"2026-01-02 14:05 UTC", "2026-01-02T14:05:59.999Z"},
         {"20260102T140506Z", "2026-01-02T14:05:06.999Z"},
         {"2026-01-02T14:05:06.007Z", "2026-01-02T14:05:06.007Z"},
+        {"14:05", "2026-01-03T13:05:59.999Z"},
+        {"2h", "2026-01-02T21:30:00.250Z"},
     };
     struct kl_cli cli = {0};
 
     CHECK_EQ(setenv("TZ", CET, 1), 0);
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
-        uint64_t ms = 0;
+        struct kl_user_time time;
 
-        CHECK(kl_cli_past_time_parse(cases[i][0], NOW_MS, &ms));
-        CHECK_STR(kl_cli_exact_time(&cli, kl_cli_past_time_end(cases[i][0], ms)), cases[i][1]);
+        CHECK(kl_cli_past_time_read(cases[i][0], NOW_MS, &time) == NULL);
+        CHECK_STR(kl_cli_exact_time(&cli, time.last_ms), cases[i][1]);
     }
-    CHECK_EQ(kl_cli_past_time_end("14:05", NOW_MS), NOW_MS + 59999);
-    CHECK_EQ(kl_cli_past_time_end("2h", NOW_MS), NOW_MS);
     kl_cli_free_all(&cli);
 }
 
@@ -82,6 +83,21 @@ TEST(times, every_option_accepts_the_printed_forms)
         {"1767396600250", "2026-01-02T23:30:00.250Z"},
         {"2026-01-02T23:30:00.250Z (2026-01-03 00:30:00 CET, 25 minutes ago)",
          "2026-01-02T23:30:00.250Z"},
+        {"@1767396600", "2026-01-02T23:30:00.000Z"},
+        /* date, with its options and in English locales */
+        {"Fri Jan  2 14:05:06 UTC 2026", "2026-01-02T14:05:06.000Z"},
+        {"Fri Jan  2 02:05:06 PM CET 2026", "2026-01-02T13:05:06.000Z"},
+        {"Fri 02 Jan 2026 12:05:06 AM GMT", "2026-01-02T00:05:06.000Z"},
+        {"Fri  2 Jan 14:05:06 +03 2026", "2026-01-02T11:05:06.000Z"},
+        {"Fri, 02 Jan 2026 14:05:06 -0330", "2026-01-02T17:35:06.000Z"},
+        {"2026-01-02 14:05:06+00:00", "2026-01-02T14:05:06.000Z"},
+        {"2026-01-02T14:05:06,789123456+01:00", "2026-01-02T13:05:06.789Z"},
+        /* PostgreSQL, SQL Server, Go, systemd and openssl */
+        {"2026-01-02 14:05:06.789123+01", "2026-01-02T13:05:06.789Z"},
+        {"2026-01-02 14:05:06.7890000 +05:30", "2026-01-02T08:35:06.789Z"},
+        {"2026-01-02 14:05:06.789 -0500 EST", "2026-01-02T19:05:06.789Z"},
+        {"Fri 2026-01-02 14:05:06 CET", "2026-01-02T13:05:06.000Z"},
+        {"Jan  2 14:05:06 2026 GMT", "2026-01-02T14:05:06.000Z"},
         {"2026-01-02 14:05 IST", "refused"},
         {"2026-01-02 14:05+02:00 UTC", "refused"},
         {"20260230T140506Z", "refused"},
@@ -91,14 +107,43 @@ TEST(times, every_option_accepts_the_printed_forms)
 
     CHECK_EQ(setenv("TZ", CET, 1), 0);
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
-        uint64_t ms = 0, seconds = 0;
-        const bool ok = kl_cli_past_time_parse(cases[i][0], NOW_MS, &ms);
+        struct kl_user_time past = {0, 0}, zoned = {0, 0};
+        const bool ok = kl_cli_past_time_read(cases[i][0], NOW_MS, &past) == NULL;
 
-        CHECK_STR(ok ? kl_cli_exact_time(&cli, ms) : "refused", cases[i][1]);
-        CHECK_EQ(kl_cli_time_parse(cases[i][0], &seconds), ok);
-        CHECK_EQ(seconds, ms / 1000);
+        CHECK_STR(ok ? kl_cli_exact_time(&cli, past.ms) : "refused", cases[i][1]);
+        CHECK_EQ(kl_user_time_read(cases[i][0], 0, &zoned) == NULL, ok);
+        CHECK_EQ(zoned.ms, past.ms);
     }
     kl_cli_free_all(&cli);
+}
+
+TEST(times, a_refusal_names_its_cause)
+{
+    static const char *const cases[][2] = {
+        {"2026-01-02 14:05:06", "no zone"},
+        {"2026-02-30", "does not exist"},
+        {"2026-01-02T24:00Z", "does not exist"},
+        {"2026-01-02 14:05 IST", "neither UTC nor"},
+        {"2026-01-02 14:05+02:00 UTC", "differ"},
+        {"Sat Jan  2 14:05:06 UTC 2026", "another day of the week"},
+        {"Jan  2 14:05:06 UTC", "full date"},
+        {"14:05Z", "full date"},
+        {"2026-01-02 14:05 PM UTC", "from 1 to 12"},
+        {"1969-12-31", "1970 to 9999"},
+        {"9999-12-31T23:00-02:00", "1970 to 9999"},
+        {"2026-01-02 2026-01-03", "write it like"},
+        {"2026-01-02 14:05Z tomorrow", "write it like"},
+        {"01/02/2026", "write it like"},
+    };
+    struct kl_user_time time;
+
+    CHECK_EQ(setenv("TZ", CET, 1), 0);
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        const char *why = kl_user_time_read(cases[i][0], 0, &time);
+
+        CHECK_STR(why != NULL && strstr(why, cases[i][1]) != NULL ? cases[i][1] : cases[i][0],
+                  cases[i][1]);
+    }
 }
 
 TEST(times, description_names_the_zone_and_the_distance)
