@@ -44,7 +44,7 @@ def version_2(vault, target):
                                                      "custom_metadata": {f"k{i:02}": "v" for i in range(16)}})
     put("brief", 1)
     vault.ask("POST", "secret/metadata/shop/empty", {"max_versions": 3})
-    rows = target.migrate(*command)
+    rows = target.migrate(*command, code=10)
     same({row["name"]: row["result"] for row in rows.values()},
          {"db-main": "created", "eu": "created", "eu--caf----": "created", "gone": "created", "brief": "created",
           "empty": "unreadable"})
@@ -65,12 +65,12 @@ def version_2(vault, target):
     put("eu", "again")
     vault.ask("POST", "secret/undelete/shop/gone", {"versions": [2]})
     vault.ask("DELETE", "secret/data/shop/brief")
-    target.migrate(*command)
+    target.migrate(*command, code=10)
     same([v and v["v"] for v in parsed(target, "two", "db-main")], [None, None, *range(10, 20)])
     same(parsed(target, "two", "eu"), [None, {"v": "again"}])
     same([target.current("two", name) for name in ("eu", "gone")], ['{"v":"again"}', '{"v":"new"}'])
     same(target.values("two", "brief"), [None])
-    same({row["versionsWritten"] for row in target.migrate(*command).values()}, {0})
+    same({row["versionsWritten"] for row in target.migrate(*command, code=10).values()}, {0})
 
     put("large", "small", "x" * 30000)
     assert "limit is 25600" in target.migrate(*command, code=7)["secret/shop/large"]["detail"]
@@ -84,7 +84,7 @@ def version_2(vault, target):
     rows = target.migrate(*vault.source("secret/shop", "two", token), code=5)
     same([path for path, row in rows.items() if row["result"] == "failed"], ["secret/shop/gone"])
     token = vault.token_for('path "secret/+/shop/eu*" { capabilities = ["read"] }')
-    rows = target.migrate(*vault.source("secret/shop/eu", "two", token))
+    rows = target.migrate(*vault.source("secret/shop/eu", "two", token), code=10)
     same(results(rows), {"secret/shop/eu": "unchanged", "secret/shop/eu/": "unreadable"})
     assert "comparison is incomplete" in target.said, target.said
     for path, token, code, text in [("secret/shop", "wrong", 5, "denies access"),

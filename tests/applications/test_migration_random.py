@@ -163,10 +163,12 @@ class Model:
         before = {path: target_versions(self.target, self.name, name) for path, name in NAMES.items()}
         # The exit code is that of the first problem, in the order of the paths.
         problems = sorted([(path, 7) for path in failing] + [(folder, 5)] * denied)
-        rows = predicted(self.target, *command, code=problems[0][1] if problems else 0)
-        same("no difference" in self.target.said, not problems)
+        rows = predicted(self.target, *command, code=problems[0][1] if problems else (0, 10))
+        same("no difference" in self.target.said, self.target.code == 0)
+        equal = True
         for path, name in NAMES.items():
             row, after = rows.get(f"{self.name}/{path}"), target_versions(self.target, self.name, name)
+            equal &= path in hidden or after[0].keys() == {v["value"]["serial"] for v in wanted[path] or [] if v}
             if wanted[path] is not None and path not in hidden | failing:
                 compare(wanted[path], *after, row, forced)
                 continue
@@ -177,7 +179,8 @@ class Model:
                 same((row, rows[f"{self.name}/{folder}"]["result"]), (None, "failed"))
             elif after[0]:
                 same(row["result"], "only in target")
-                assert "apart from" in self.target.said or problems, self.target.said
+        assert equal or self.target.code != 0, self.target.said
+        assert not equal or self.target.code != 10 or any(row["detail"] for row in rows.values()), self.target.said
 
 
 def main():

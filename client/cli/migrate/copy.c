@@ -195,7 +195,8 @@ static bool add(struct copy *c, struct kl_migrate_version *v)
 static void leave_out(const struct copy *c, const struct kl_migrate_version *v, const char *why)
 {
     c->w->object->left_out++;
-    kl_migrate_note(c->w->object, kl_cli_format(&c->w->cli, "version %s %s", v->key, why));
+    c->w->object->incomplete |= !v->removed;
+    kl_migrate_remark(c->w->object, kl_cli_format(&c->w->cli, "version %s %s", v->key, why));
 }
 
 /* Adds an old version. It is the current one until the next is written, and stays so if the run
@@ -346,7 +347,7 @@ static bool add_versions(struct copy *c)
     if (c->head_key == NULL) {
         return true;
     }
-    kl_migrate_note(c->w->object, "an empty, disabled version stands for the current version");
+    kl_migrate_remark(c->w->object, "an empty, disabled version stands for the current version");
     return head_is(c, placeholder.id) || add(c, &placeholder);
 }
 
@@ -388,7 +389,7 @@ static bool disable_orphans(struct copy *c)
         }
     }
     if (foreign != 0) {
-        kl_migrate_note(
+        kl_migrate_remark(
             c->w->object,
             kl_cli_format(&c->w->cli,
                           "enabled versions in the target that match no version of the source: %zu",
@@ -502,8 +503,9 @@ static bool copy_object(struct copy *c)
         return false;
     }
     if (c->source.n == 0) {
-        kl_migrate_note(w->object, "the source has no version with a value");
+        kl_migrate_remark(w->object, "the source has no version with a value");
         if (is_certificate(c)) { /* A missing list is no proof that its versions are gone. */
+            w->object->incomplete = true;
             note_withdrawn(c);
             return true;
         }
@@ -552,6 +554,7 @@ void kl_migrate_copy(struct kl_migrate_worker *w)
 
     kl_buf_clear(&object->detail);
     object->left_out = 0;
+    object->incomplete = false;
     if (!copy_object(&c)) {
         record_failure(w);
     } else if (!w->run->comparing || object->result == KL_MIGRATE_NOT_TRIED) {
@@ -561,7 +564,7 @@ void kl_migrate_copy(struct kl_migrate_worker *w)
                                             : KL_MIGRATE_UNCHANGED;
     }
     if (object->disabled != 0) {
-        kl_migrate_note(
+        kl_migrate_remark(
             object,
             kl_cli_format(&w->cli, "versions disabled because the source no longer has them: %zu",
                           object->disabled));

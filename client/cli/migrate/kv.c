@@ -310,10 +310,11 @@ static void add_denied_secret(struct kl_migrate_worker *w, const char *path)
     } else if (found == UNKNOWN && json_object_get(w->run->known, path) == NULL) {
         /* An earlier copy of this secret must not be reported as lost. */
         (void)json_object_set_new_nocheck(w->run->known, path, json_true());
-        (void)kl_cli_complain(w->run->cli, KL_CLI_OK,
-                              "the token may not see whether %s is also a secret, so only the "
-                              "folder %s/ is copied and compared",
-                              path, path);
+        kl_cli_fall_short(w->run->cli,
+                          "the token may not see whether %s is also a secret, so only the "
+                          "folder %s/ is copied and compared; let it read that secret or list "
+                          "its parent",
+                          path, path);
     }
 }
 
@@ -378,7 +379,8 @@ static bool add_version(struct kl_migrate_worker *w, const char *key, const json
     } else if (deletion_s != 0) {
         v->unreadable = "is deleted";
     }
-    v->enabled = v->unreadable == NULL;
+    v->removed = v->unreadable != NULL;
+    v->enabled = !v->removed;
     return true;
 }
 
@@ -435,6 +437,7 @@ static bool read_version(struct kl_migrate_worker *w, struct kl_migrate_version 
     }
     if (is_absent(w) && !unversioned) {
         v->unreadable = "is deleted";
+        v->removed = true;
         v->enabled = false;
         return true;
     }

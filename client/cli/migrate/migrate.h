@@ -71,6 +71,7 @@ struct kl_migrate_object {
     size_t written;       /* The number of versions that this run wrote. */
     size_t left_out;      /* The number of source versions that the target lacks. */
     size_t disabled;      /* The number of copies that this run disabled for lack of an original. */
+    bool incomplete;      /* The detail names something in which the target differs. */
     struct kl_buf detail; /* Sentences for the user, separated by semicolons. */
     json_t
         *refused; /* Maps each old version that the target refused to store to why, or is NULL. */
@@ -94,6 +95,7 @@ struct kl_migrate_version {
     /* After a read, either the value is set or `unreadable` says why there is none. */
     struct kl_bytes value;
     const char *unreadable;
+    bool removed; /* It is unreadable because its owner has deleted it, so no copy is expected. */
     /* Only in the source: the newest copy in the target, or NULL. */
     struct kl_migrate_version *copy;
     /* Only in the target: the source version, or NULL, and the facts from the tag. */
@@ -183,8 +185,10 @@ int kl_migrate_run(struct kl_migrate *run, bool (*start)(struct kl_migrate_worke
  * that is only reported. Returns the new object, which is valid until the next call, or NULL. */
 struct kl_migrate_object *kl_migrate_add(struct kl_migrate_worker *w, enum kl_migrate_kind kind,
                                          const char *path, const char *name);
-/* Appends a sentence to the detail of an object. */
+/* Appends a sentence to the detail of an object, and marks the object as incomplete. */
 void kl_migrate_note(struct kl_migrate_object *object, const char *text);
+/* Appends a sentence that names no loss or difference. */
+void kl_migrate_remark(struct kl_migrate_object *object, const char *text);
 /* Records why the worker's object failed, with an exit code. Returns false. */
 bool kl_migrate_fail(struct kl_migrate_worker *w, int code, const char *format, ...)
     __attribute__((format(printf, 3, 4)));

@@ -63,6 +63,12 @@ bool kl_migrate_stop(struct kl_migrate_worker *w)
 
 void kl_migrate_note(struct kl_migrate_object *object, const char *text)
 {
+    object->incomplete = true;
+    kl_migrate_remark(object, text);
+}
+
+void kl_migrate_remark(struct kl_migrate_object *object, const char *text)
+{
     kl_cli_add(&object->detail, "; ", object->detail.len == 0 ? 0 : 2);
     kl_cli_add(&object->detail, text, strlen(text));
 }
@@ -261,7 +267,7 @@ static json_t *row_of(struct kl_cli *cli, const struct kl_migrate_object *o)
         "detail", kl_cli_text(printable(cli, o->detail.ptr, o->detail.len))));
 }
 
-static int conclude(const struct kl_migrate *run, int code, size_t problems, size_t left_out)
+static int conclude(const struct kl_migrate *run, int code, size_t problems, size_t incomplete)
 {
     struct kl_cli *cli = run->cli;
 
@@ -275,16 +281,23 @@ static int conclude(const struct kl_migrate *run, int code, size_t problems, siz
                                "details",
                                problems, run->objects_n);
     }
-    if (run->unlisted != NULL && !cli->args.given[KL_OPT_DRY_RUN]) {
-        kl_cli_warn(cli, "The comparison is incomplete, because the token may not list %s.\n",
-                    run->unlisted);
-        return KL_CLI_OK;
+    if (cli->args.given[KL_OPT_DRY_RUN]) {
+        kl_cli_warn(cli, "This was a dry run, so nothing was written.\n");
     }
-    kl_cli_warn(cli, "%s\n",
-                cli->args.given[KL_OPT_DRY_RUN] ? "This was a dry run, so nothing was written."
-                : left_out == 0                 ? "The comparison found no difference."
-                                : "The comparison found no difference, apart from the objects "
-                                  "that have a detail in the result.");
+    if (run->unlisted != NULL) {
+        return kl_cli_complain(cli, KL_CLI_PARTIAL,
+                               "the comparison is incomplete, because the token may not list %s",
+                               run->unlisted);
+    }
+    if (incomplete != 0) {
+        return kl_cli_complain(cli, KL_CLI_PARTIAL,
+                               "%zu of %zu objects are missing, incomplete or different in the "
+                               "target; act on their details before you give up the source",
+                               incomplete, run->objects_n);
+    }
+    if (!cli->args.given[KL_OPT_DRY_RUN] && cli->shortfall == KL_CLI_OK) {
+        kl_cli_warn(cli, "The comparison found no difference.\n");
+    }
     return KL_CLI_OK;
 }
 
@@ -298,7 +311,7 @@ static int report(struct kl_migrate *run)
     struct kl_cli *cli = run->cli;
     json_t *rows = kl_cli_must(json_array());
     size_t counts[KL_MIGRATE_RESULTS_N] = {0};
-    size_t written = 0, problems = 0, noted = 0;
+    size_t written = 0, problems = 0, incomplete = 0;
     int code = KL_CLI_OK, printed;
 
     if (run->objects_n > 1) {
@@ -311,7 +324,7 @@ static int report(struct kl_migrate *run)
         counts[o->result]++;
         written += o->written;
         problems += o->code != KL_CLI_OK;
-        noted += o->detail.len != 0;
+        incomplete += o->incomplete;
         code = code == KL_CLI_OK ? o->code : code;
     }
     printed = kl_cli_print(cli, rows, KL_CLI_COLUMNS(columns));
@@ -329,7 +342,7 @@ static int report(struct kl_migrate *run)
     }
     kl_cli_warn(cli, ". Versions %s: %zu.\n",
                 cli->args.given[KL_OPT_DRY_RUN] ? "to write" : "written", written);
-    code = conclude(run, code, problems, noted);
+    code = conclude(run, code, problems, incomplete);
     return code == KL_CLI_OK ? printed : code;
 }
 

@@ -65,7 +65,8 @@ class Node(contextlib.AbstractContextManager):
 
     def kluis(self, *args, code=0):
         done = subprocess.run([self.program, *args], env=self.env, capture_output=True, text=True, timeout=1500)
-        assert done.returncode == code, f"{args}: exit {done.returncode}\n{done.stdout[-3000:]}{done.stderr}"
+        allowed = code if isinstance(code, tuple) else (code,)
+        assert done.returncode in allowed, f"{args}: exit {done.returncode}\n{done.stdout[-3000:]}{done.stderr}"
         return done
 
     @contextlib.contextmanager
@@ -91,7 +92,7 @@ class Node(contextlib.AbstractContextManager):
     def migrate(self, *args, code=0):
         """Returns the rows of the result by their path in the source."""
         done = self.kluis("migrate", *args, "-o", "json", code=code)
-        self.said = done.stderr
+        self.said, self.code = done.stderr, done.returncode
         return {row["from"]: row for row in json.loads(done.stdout or "[]")}
 
     def ask(self, vault, method, path, body=None, status=200):
@@ -153,6 +154,6 @@ def predicted(target, *args, code=0):
     before = stored()
     prediction = target.migrate(*args, "--dry-run", code=code)
     same(stored(), before)
-    rows = target.migrate(*args, code=code)
+    rows = target.migrate(*args, code=target.code)
     same(outcome(prediction), outcome(rows))
     return rows

@@ -65,9 +65,9 @@ def from_a_node(source, target):
              "secrets/burst": "created", "certificates/web": "created", "certificates/pem": "created",
              "certificates/sealed": "unreadable", "keys/signer": "unreadable"}
 
-    same(results(target.migrate(*token, "--dry-run")), first)
+    same(results(target.migrate(*token, "--dry-run", code=10)), first)
     same(list(target.items("new", "/secrets")), [])
-    rows = target.migrate(*token)
+    rows = target.migrate(*token, code=10)
     same(results(rows), first)
     same(rows["secrets/db"]["detail"], f"version {hidden} is disabled")
     assert "not exportable" in rows["certificates/sealed"]["detail"]
@@ -112,10 +112,10 @@ def from_a_node(source, target):
          ["z", "fresh", "ours", "rotated"])
     same(target.history("new", "db")[-1]["tags"], {"b": "2"})
 
-    target.migrate(*login, "--force")
+    target.migrate(*login, "--force", code=10)
     same([target.current("new", name) for name in ("taken", "burst")], ["theirs", "5"])
     same(target.values("new", "db"), ["one", "dré\n\"", "hidden", "dré\n\""])
-    rows = target.migrate(*token)
+    rows = target.migrate(*token, code=10)
     same({(row["result"], row["versionsWritten"]) for row in rows.values()},
          {("unchanged", 0), ("unreadable", 0), ("only in target", 0)})
     assert "match no version of the source: 1" in rows["secrets/taken"]["detail"], rows
@@ -130,14 +130,14 @@ def from_a_node(source, target):
         "issuer": {"name": "Self"}, "key_props": {"kty": "EC"}, "x509_props": {"subject": "CN=again"}}}, status=202)
     kept = next(item for item in target.items("new", "/secrets/db/versions") if "a" in item["tags"])
     target.ask("new", "PATCH", "/" + kept["id"].split("/", 3)[3], {"contentType": "ours"})
-    rows = predicted(target, *token)
+    rows = predicted(target, *token, code=10)
     same(target.values("new", "revoked"), [None, None, None, "again"])
     same(rows["secrets/revoked"]["detail"], "versions disabled because the source no longer has them: 2")
     same(sorted(item["attributes"]["enabled"] for item in target.items("new", "/certificates/web/versions")),
          [False, False, True])
     same(target.values("new", "db"), ["one", None, None, None, "again"])
     assert "only --force disables it" in rows["secrets/db"]["detail"], rows
-    target.migrate(*token, "--force")
+    target.migrate(*token, "--force", code=10)
     same(target.values("new", "db"), [None, None, None, None, "again"])
 
 
@@ -207,7 +207,7 @@ def from_a_mock_of_azure(target):
         "/secrets/a/v3": [(200, {"value": "3"})] * 2 + [(200, {"value": "changed"})],
     }
     rows = target.migrate(*place, "--tenant", "t", "--from-authority", mock.url, "--from-client-id", "c",
-                          "--from-client-secret-file", "token")
+                          "--from-client-secret-file", "token", code=10)
     same(results(rows), {"secrets/a": "created", "keys": "unreadable"})
     assert "HTTP 403: no  [2Jlist permission" in rows["keys"]["detail"], rows
     same(target.values("new", "m-a"), ["1", "2", "3"])
@@ -333,25 +333,25 @@ def certificates_from_a_mock(target):
     offer("expired", expired, issuer="Self", action="AutoRenew", expired=True)
     offer("expired-default", expired, issuer="Self", expired=True)
     offer("valid", last, issuer="Self", action="AutoRenew")
-    rows = predicted(target, *command)
+    rows = predicted(target, *command, code=10)
     same(thumbprints("history"), [first[1], crowded[1], last[1]])
     assert "version v2 cannot be imported" in rows["certificates/history"]["detail"], rows
     for name, action in ("expired", "EmailContacts"), ("expired-default", "EmailContacts"), ("valid", "AutoRenew"):
         policy = target.ask("certificates", "GET", f"/certificates/{name}/policy")
         same([entry["action"]["action_type"] for entry in policy["lifetime_actions"]], [action])
         same("has expired" in (rows[f"certificates/{name}"]["detail"] or ""), name != "valid")
-    same(set(results(predicted(target, *command)).values()), {"unchanged"})
+    same(set(results(predicted(target, *command, code=10)).values()), {"unchanged"})
     same(thumbprints("expired"), [expired[1]])
 
     # A missing list of versions may be the answer of a gateway, so it disables nothing.
     mock.answers["/certificates/valid/versions"] = [(404, "<html>")]
-    assert "stay enabled" in target.migrate(*command)["certificates/valid"]["detail"]
+    assert "stay enabled" in target.migrate(*command, code=10)["certificates/valid"]["detail"]
     assert target.ask("certificates", "GET", "/certificates/valid")["attributes"]["enabled"]
 
     # The target also refuses a certificate that is never valid, which the mock's attributes do not show.
     start_again()
     offer("never", first, certificate_file(until="2019"), last)
-    rows = target.migrate(*command)
+    rows = target.migrate(*command, code=10)
     assert "version v2 was refused" in rows["certificates/never"]["detail"], rows
     same(thumbprints("never"), [first[1], last[1]])
 
@@ -501,7 +501,7 @@ def with_few_permissions(target):
     # The path is a secret and a folder, and the token may see only one of them.
     readable, mock.answers["/v1/kv/shop"] = mock.answers["/v1/kv/shop"], denied
     mock.answers["/v1/kv/?list=true"] = denied
-    same(results(target.migrate(*command)), {"kv/shop/prod": "unchanged"})
+    same(results(target.migrate(*command, code=10)), {"kv/shop/prod": "unchanged"})
     assert "whether kv/shop is also a secret" in target.said, target.said
     mock.answers["/v1/kv/?list=true"] = [(200, {"data": {"keys": ["shop", "shop/"]}})]
     same(results(predicted(target, *command, code=5)), {"kv/shop": "failed", "kv/shop/prod": "unchanged"})
@@ -509,7 +509,7 @@ def with_few_permissions(target):
     mock.answers["/v1/kv/shop"] = readable
     same(results(target.migrate(*command, code=5)), {"kv/shop": "unchanged", "kv/shop/": "failed"})
     mock.answers["/v1/kv/?list=true"] = denied
-    same(results(target.migrate(*command)), {"kv/shop": "unchanged", "kv/shop/": "unreadable"})
+    same(results(target.migrate(*command, code=10)), {"kv/shop": "unchanged", "kv/shop/": "unreadable"})
     assert "comparison is incomplete" in target.said and "no difference" not in target.said, target.said
     mock.answers["/v1/kv/shop/?list=true"] = [(404, "a gateway's page")]
     target.migrate(*command, code=3)
@@ -546,7 +546,7 @@ def from_a_mock_of_vault(target):
     for query, keys in ("", ["a", "b&"]), ("&after=b%26", ["c"]), ("&after=c", ["a", "b&", "c"]):
         mock.answers[f"/v1/kv/app/?list=true{query}"] = [(200, {"data": {"keys": keys}})]
     mock.answers.update({f"/v1/kv/app/{key}": [(200, {"data": {}})] for key in ("a", "b%26", "c")})
-    same([path for path, row in target.migrate(*place).items() if row["result"] == "created"],
+    same([path for path, row in target.migrate(*place, code=10).items() if row["result"] == "created"],
          ["kv/app/a", "kv/app/b&", "kv/app/c"])
     assert "only letters, digits and dashes: 1." in target.said, target.said
 
