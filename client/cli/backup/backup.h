@@ -38,10 +38,11 @@ int kl_cli_backup_print_all(struct kl_cli *cli, json_t *all, int code);
 /* ---- cluster_backup.c ---- */
 int kl_cli_cluster_backup(struct kl_cli *cli);
 /* Writes a cluster backup to STEM.part and renames it to STEM-TIMESTAMP.cluster. *path is valid
- * until the command ends. Appends a description of the file to the list `done`. `identity`
+ * until the command ends. Appends a description of the file to the list `done`. history->origin.cluster
  * receives the cluster's identity in hex, or "" from an earlier release. */
-int kl_cli_cluster_backup_dated(struct kl_cli *cli, const char *stem, json_t *done,
-                                const char **path, char identity[KL_ID_HEX_LEN + 1]);
+struct kl_cli_history;
+int kl_cli_cluster_backup_dated(struct kl_cli *cli, const char *stem,
+                                struct kl_cli_history *history, json_t *done, const char **path);
 #define KL_CLI_CLUSTER_ENDING ".cluster"
 /* The base of one group in an archive. */
 struct kl_cli_base {
@@ -56,6 +57,10 @@ struct kl_cli_base {
 int kl_cli_group_base(struct kl_cli *cli, struct kl_cli_job *job, struct kl_cli_base *base);
 
 /* ---- run.c ---- */
+/* Returns the time for a new backup's name: `time_ms`, or the second after the newest earlier name.
+ * --keep frees names, but a job that copies only new names would miss a backup that reused one. A
+ * name more than an hour ahead comes from a wrong clock, and does not count. */
+uint64_t kl_cli_backup_time(const struct kl_cli_history *earlier, uint64_t time_ms);
 /* Renames the complete backup `from` to STEM-TIMESTAMP and the ending. If that name is taken, the
  * next free second is used. *path is valid until the command ends. Returns an exit code. */
 int kl_cli_backup_name(struct kl_cli *cli, const char *from, const char *stem, uint64_t time_ms,

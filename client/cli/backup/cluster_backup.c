@@ -9,6 +9,7 @@
  */
 #include "client/cli/backup/backup.h"
 #include "client/cli/backup/job.h"
+#include "client/cli/backup/prune.h"
 #include "client/cli/cluster/cluster.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
@@ -38,7 +39,8 @@ struct saver {
     bool for_archive;
     Kluis__V1__ClusterStatusResponse *status; /* It is empty without the permission cluster/read. */
     const char *path;
-    bool dated;       /* The time and an ending are appended to `path` when the file is complete. */
+    /* The earlier backups, if the time and an ending are appended to `path` at the end, or NULL. */
+    const struct kl_cli_history *dated;
     uint64_t time_ms; /* the time of the group that was read first */
     char part[4096 + 8];
     FILE *f;
@@ -224,7 +226,7 @@ static int read_group(struct saver *s, uint32_t group,
             code =
                 kl_cli_job_cancelled(s->job)
                     ? kl_cli_complain(s->cli, KL_CLI_UNAVAILABLE, "cancelled: %s was not written",
-                                      s->dated ? "the cluster backup" : s->path)
+                                      s->dated != NULL ? "the cluster backup" : s->path)
                 : st == KLUIS_CHANGED ? changed(s)
                                       : kl_cli_failed(s->cli, st);
             break;
@@ -397,8 +399,9 @@ static int open_part(struct saver *s)
 /* Gives the complete file its name. Only --force replaces a file, even one that has just appeared. */
 static int publish(struct saver *s)
 {
-    if (s->dated) {
-        return kl_cli_backup_name(s->cli, s->part, s->path, s->time_ms, KL_CLI_CLUSTER_ENDING,
+    if (s->dated != NULL) {
+        return kl_cli_backup_name(s->cli, s->part, s->path,
+                                  kl_cli_backup_time(s->dated, s->time_ms), KL_CLI_CLUSTER_ENDING,
                                   &s->path);
     }
     if (s->cli->args.given[KL_OPT_FORCE]) {
@@ -461,7 +464,7 @@ static void report(const struct saver *s, uint64_t began_us)
     }
     st = recorded ? KLUIS_OK : report_to(s, NULL, began_us);
     /* Earlier releases lack the metric, which matters only to scheduled backups. */
-    if (st != KLUIS_OK && (st != KLUIS_UNIMPLEMENTED || s->dated)) {
+    if (st != KLUIS_OK && (st != KLUIS_UNIMPLEMENTED || s->dated != NULL)) {
         (void)kl_cli_complain(s->cli, KL_CLI_OK,
                               "warning: the backup is complete, but no node has recorded it for "
                               "kluis_cluster_backup_age_seconds: %s",
@@ -549,15 +552,15 @@ int kl_cli_cluster_backup(struct kl_cli *cli)
     return code;
 }
 
-int kl_cli_cluster_backup_dated(struct kl_cli *cli, const char *stem, json_t *done,
-                                const char **path, char identity[KL_ID_HEX_LEN + 1])
+int kl_cli_cluster_backup_dated(struct kl_cli *cli, const char *stem,
+                                struct kl_cli_history *history, json_t *done, const char **path)
 {
-    struct saver s = {.cli = cli, .path = stem, .dated = true};
+    struct saver s = {.cli = cli, .path = stem, .dated = history};
     const int code = back_up(&s);
 
     if (code == KL_CLI_OK) {
         *path = s.path;
-        memcpy(identity, s.identity, sizeof s.identity);
+        memcpy(history->origin.cluster, s.identity, sizeof s.identity);
         kl_cli_append(done, kl_cli_must(json_pack("{s:o,s:o,s:o}", "file", kl_cli_text(s.path),
                                                   "bytes", kl_cli_integer(s.bytes), "time",
                                                   kl_cli_date(s.time_ms / 1000))));

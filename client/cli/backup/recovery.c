@@ -185,7 +185,7 @@ static int fetch_and_store(struct kl_cli *cli, const char *vault, const char *di
     request.with_file = true;
     st = ask_export(cli, vault, &request, 0, &r);
     if (st == KLUIS_UNIMPLEMENTED) {
-        return kl_cli_complain(cli, vault == NULL ? KL_CLI_CONFLICT : KL_CLI_OK,
+        return kl_cli_complain(cli, vault == NULL ? KL_CLI_CONFLICT : KL_CLI_PARTIAL,
                                "no recovery file was written, because a node runs an older "
                                "release; keep a cluster backup until all nodes are upgraded");
     }

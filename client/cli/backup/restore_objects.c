@@ -233,16 +233,16 @@ static void report(struct selection *s, const struct object *o,
                               o->word);
     }
     if (r->deleted_versions != 0) {
-        (void)kl_cli_complain(s->cli, KL_CLI_OK,
-                              "%s: its deleted versions (%" PRIu64 ") were left out; only a "
-                              "restore of the whole vault includes them",
-                              o->word, r->deleted_versions);
+        kl_cli_fall_short(s->cli,
+                          "%s: its deleted versions (%" PRIu64 ") were left out; only a "
+                          "restore of the whole vault includes them",
+                          o->word, r->deleted_versions);
     }
     if (r->key_reuse_disabled) {
-        (void)kl_cli_complain(s->cli, KL_CLI_OK,
-                              "%s: reuseKey was turned off, because only the original vault knows "
-                              "whether the key was revoked as compromised",
-                              o->word);
+        kl_cli_fall_short(s->cli,
+                          "%s: reuseKey was turned off, because only the original vault knows "
+                          "whether the key was revoked as compromised",
+                          o->word);
     }
     kl_cli_append(s->restored,
                   kl_cli_must(json_pack(

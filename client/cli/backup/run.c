@@ -28,6 +28,7 @@
 #include "common/formats/archive.h"
 #include "common/fs/work_file.h"
 #include "common/names.h"
+#include "common/os/user_time.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -160,6 +161,23 @@ static const char *stamp_of(struct kl_cli *cli, uint64_t time_ms)
                : "99991231T235959Z";
 }
 
+uint64_t kl_cli_backup_time(const struct kl_cli_history *earlier, uint64_t time_ms)
+{
+    uint64_t after_ms = time_ms;
+
+    for (size_t i = 0; i < earlier->names_n; i++) {
+        char stamp[STAMP_LEN + 1];
+        struct kl_user_time named;
+
+        (void)snprintf(stamp, sizeof stamp, "%s", strrchr(earlier->names[i], '-') + 1);
+        if (kl_user_time_read(stamp, 0, &named) == NULL && named.ms + 1000 > after_ms &&
+            named.ms < time_ms + 1000 * (uint64_t)SECONDS_TRIED) {
+            after_ms = named.ms + 1000;
+        }
+    }
+    return after_ms;
+}
+
 int kl_cli_backup_name(struct kl_cli *cli, const char *from, const char *stem, uint64_t time_ms,
                        const char *ending, const char **path)
 {
@@ -275,14 +293,20 @@ static uint64_t keep_of(const struct run *r)
     return r->cli->args.given[KL_OPT_KEEP] ? r->cli->args.number[KL_OPT_KEEP] : 0;
 }
 
-/* Adds the new backup at `path` to the history of h->subject. */
+/* Lists the earlier backups of h->subject. */
+static void list_history(const struct run *r, struct kl_cli_history *h)
+{
+    const struct names found = backups_of(r, h->subject);
+
+    h->names = found.at;
+    h->names_n = found.n;
+}
+
+/* Adds the new backup at `path` to the listed history. */
 static int add_to_history(const struct run *r, const char *path, struct kl_cli_history *h)
 {
-    if (keep_of(r) != 0 || h->origin.keep_for_ms != 0) {
-        const struct names found = backups_of(r, h->subject);
-
-        h->names = found.at;
-        h->names_n = found.n;
+    if (keep_of(r) == 0 && h->origin.keep_for_ms == 0) {
+        h->names_n = 0; /* Nothing is removed, so the earlier files need not be read. */
     }
     h->cli = r->cli;
     h->dir = r->dir;
@@ -305,10 +329,11 @@ static uint64_t creation_of(const struct run *r, const struct kluis_backup *back
     }
     kluis_vault_free(vault);
     if (created_ms == 0 && r->cli->args.given[KL_OPT_KEEP]) {
-        kl_cli_warn(r->cli,
-                    "kluis backup run: warning: old backups of %s were not removed, because the "
-                    "vault's creation time is unknown; upgrade the cluster or grant vaults/get\n",
-                    backup->vault);
+        kl_cli_fall_short(
+            r->cli,
+            "old backups of %s were not removed, because the vault's creation time is "
+            "unknown; upgrade the cluster or grant vaults/get",
+            backup->vault);
     }
     return created_ms;
 }
@@ -334,10 +359,11 @@ static int finish(const struct run *r, const char *path, const struct kluis_back
     struct kl_cli_history history = {.subject = backup->vault,
                                      .origin = kl_cli_origin_of(backup, keep_of(r)),
                                      .created_ms = creation_of(r, backup)};
-    int code = kl_cli_backup_name(r->cli, path, path_in(r, "", backup->vault, ""), backup->time_ms,
-                                  ENDING, &path);
-    int added;
+    int code, added;
 
+    list_history(r, &history);
+    code = kl_cli_backup_name(r->cli, path, path_in(r, "", backup->vault, ""),
+                              kl_cli_backup_time(&history, backup->time_ms), ENDING, &path);
     if (code != KL_CLI_OK) {
         return code;
     }
@@ -602,7 +628,8 @@ static int back_up_cluster(const struct run *r)
     stem =
         kl_cli_copy_text(cli, recovery, (size_t)(strchr(strrchr(recovery, '/'), '.') - recovery));
     history.subject = strrchr(stem, '/') + 1;
-    code = kl_cli_cluster_backup_dated(cli, stem, r->done, &made, history.origin.cluster);
+    list_history(r, &history);
+    code = kl_cli_cluster_backup_dated(cli, stem, &history, r->done, &made);
     code = code == KL_CLI_OK ? add_to_history(r, made, &history) : code;
     return code == KL_CLI_OK && keep_of(r) != 0 ? kl_cli_history_prune(&history, keep_of(r)) : code;
 }
