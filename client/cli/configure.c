@@ -184,6 +184,7 @@ int kl_cli_configure(struct kl_cli *cli)
     uint8_t *text = NULL;
     const char *path;
     const char *lines;
+    const char *variable = kl_cli_env(cli, "KLUIS_VAULT");
     size_t n = 0;
     int code = KL_CLI_OK;
 
@@ -210,9 +211,10 @@ int kl_cli_configure(struct kl_cli *cli)
         code = save(cli, path, &out);
     }
     kl_buf_wipe(&out);
-    if (code == KL_CLI_OK && wanted[VAULT] != NULL && kl_cli_env(cli, "KLUIS_VAULT") != NULL) {
-        (void)kl_cli_complain(cli, KL_CLI_OK,
-                              "KLUIS_VAULT is set and overrides the default vault in the profile");
+    if (code == KL_CLI_OK && wanted[VAULT] != NULL && variable != NULL &&
+        strcasecmp(variable, wanted[VAULT]) != 0) {
+        kl_cli_fall_short(cli, "the profile is saved, but KLUIS_VAULT overrides its default vault; "
+                               "unset that variable");
     }
     return code == KL_CLI_OK && (a->tags_n == 0 || a->given[KL_OPT_LIST_DEFAULTS])
                ? print_defaults(cli, now)

@@ -36,6 +36,7 @@ struct places {
         bool v6;
     } addresses[ADDRESSES_MAX];
     size_t addresses_n;
+    bool lacks_variables; /* A warning has named a variable that is missing or does not work. */
 };
 
 /* Returns the URL of one of the cluster's hosts, such as "https://login.DOMAIN:PORT". */
@@ -261,6 +262,7 @@ static void choose_ca(struct places *p)
                     "kluis: warning: other programs cannot read %s; save it as UTF-8 with LF line "
                     "ends.\n",
                     p->ca);
+        p->lacks_variables = true;
     } else if (found.file == NULL) {
         kl_cli_warn(
             p->cli,
@@ -270,6 +272,7 @@ static void choose_ca(struct places *p)
             "again. If it is an intermediate CA, append it to the nodes' https_cert_file.\n",
             found.issuer, p->ca);
         p->ca = NULL;
+        p->lacks_variables = true;
     } else {
         p->ca = found.file[0] == '/' || realpath(found.file, absolute) == NULL
                     ? found.file
@@ -373,7 +376,7 @@ static int take_settings(struct places *p, const struct kluis_settings *found)
 
 /* Warns if the options disagree with the node's settings, or if no node answered (`unknown` says
  * why). */
-static void warn_of_assumptions(const struct places *p, const char *unknown)
+static void warn_of_assumptions(struct places *p, const char *unknown)
 {
     const bool assumes_port = !p->cli->args.given[KL_OPT_HTTPS_PORT];
 
@@ -383,11 +386,12 @@ static void warn_of_assumptions(const struct places *p, const char *unknown)
                     "ARM_TENANT_ID and ARM_SUBSCRIPTION_ID are left out.%s\n",
                     unknown,
                     assumes_port ? " Port 443 is assumed; give --https-port for another." : "");
+        p->lacks_variables = true;
         return;
     }
     if (strcasecmp(p->domain, p->node.domain) != 0) {
-        kl_cli_warn(p->cli, "kluis: warning: the node serves %s, not %s. Check --domain.\n",
-                    p->node.domain, p->domain);
+        kl_cli_fall_short(p->cli, "the node serves %s, not %s; check --domain", p->node.domain,
+                          p->domain);
     }
     if (assumes_port && p->port[0] == '\0' && p->node.port != HTTPS_PORT) {
         kl_cli_warn(p->cli,
@@ -668,6 +672,12 @@ int kl_cli_az_env(struct kl_cli *cli)
     all = kl_cli_must(json_pack("{s:o, s:o, s:o, s:o, s:o}", "cloud", cloud(&p), "environment",
                                 variables(&p), "hosts", hosts(&p), "zone", zone(&p), "dnsmasq",
                                 dnsmasq(&p)));
+    /* A query may also ask for the very variable that is missing. */
+    if (p.lacks_variables &&
+        (kl_cli_prints_member(cli, all, "environment") ||
+         (given[KL_OPT_QUERY] && strstr(cli->args.text[KL_OPT_QUERY], "environment") != NULL))) {
+        kl_cli_fall_short(cli, "the variables are incomplete; see the warnings");
+    }
     if (given[KL_OPT_JSON] && !given[KL_OPT_QUERY]) {
         cli->settings.output = KL_OUTPUT_JSON;
     }

@@ -70,10 +70,11 @@ static int show_login(struct kl_cli *cli, const struct kluis_login *login)
     json_t *out;
 
     if (override.name != NULL) {
-        kl_cli_warn(cli,
-                    "kluis: warning: %s takes precedence over this login, so commands keep using "
-                    "that identity; to use the login, %s\n",
-                    override.name, override.remedy);
+        kl_cli_fall_short(
+            cli,
+            "%s takes precedence over this login, so commands keep using that identity; "
+            "to use the login, %s",
+            override.name, override.remedy);
     }
     out = json_pack("{s:o,s:o,s:o,s:o}", "name", kl_cli_text(login->name), "principalId",
                     kl_cli_text(login->principal_id), "tenantId", kl_cli_text(login->tenant),

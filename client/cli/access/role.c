@@ -300,7 +300,6 @@ static enum kluis_status send_role(struct kl_cli *cli, const struct kl_method *m
 /* Creates or updates a role and prints it. `new_id` is the id to give a new role, or NULL. */
 static int set_role(struct kl_cli *cli, const char *new_id, Kluis__V1__RoleDefinition *role)
 {
-    static const struct kl_method *const plain = KL_RPC(Roles, SetDefinition);
     static const struct kl_cli_column one[] = {
         {"Name", "roleName"},
         {"Id", "id"},
@@ -316,23 +315,16 @@ static int set_role(struct kl_cli *cli, const char *new_id, Kluis__V1__RoleDefin
     json_t *out;
     /* A node of an earlier release could silently drop scopes or exclusions. Such a node lacks
      * SetLimitedDefinition, so it answers UNIMPLEMENTED instead. */
-    enum kluis_status st = send_role(cli, limited ? KL_RPC(Roles, SetLimitedDefinition) : plain,
-                                     new_id, role, &response);
+    enum kluis_status st =
+        send_role(cli, limited ? KL_RPC(Roles, SetLimitedDefinition) : KL_RPC(Roles, SetDefinition),
+                  new_id, role, &response);
 
-    if (st == KLUIS_UNIMPLEMENTED && is_scoped(role)) {
+    if (st == KLUIS_UNIMPLEMENTED && limited) {
         return kl_cli_complain(
             cli, KL_CLI_BAD_INPUT,
-            "--role-definition: AssignableScopes: the cluster runs an earlier release, which would "
-            "ignore them; upgrade every node, then run kluis cluster upgrade");
-    }
-    /* Earlier releases enforce most exclusions, so warn and continue. */
-    if (st == KLUIS_UNIMPLEMENTED) {
-        (void)kl_cli_complain(
-            cli, KL_CLI_OK,
-            "warning: the cluster runs an earlier release, which ignores NotActions and "
-            "NotDataActions for updating secrets and for deleting assignments, roles, principals "
-            "and resource groups; upgrade every node");
-        st = send_role(cli, plain, new_id, role, &response);
+            "--role-definition: the cluster runs an earlier release, which would ignore "
+            "AssignableScopes and some exclusions; upgrade every node, then run kluis cluster "
+            "upgrade");
     }
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);

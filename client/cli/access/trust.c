@@ -52,7 +52,8 @@ static void add_issuers(struct kl_cli *cli, json_t *list, const void *answer)
 
     for (size_t i = 0; i < r->n_issuers; i++) {
         if (r->issuers[i]->refresh_error[0] != '\0') {
-            kl_cli_warn(cli, "the issuer %s keeps its last keys, because their refresh failed: %s",
+            kl_cli_warn(cli,
+                        "the issuer %s keeps its last keys, because their refresh failed: %s\n",
                         r->issuers[i]->name, r->issuers[i]->refresh_error);
         }
         kl_cli_append(list, issuer_json(r->issuers[i]));

@@ -12,10 +12,34 @@
 #include "client/cli/util/util.h"
 
 #include <errno.h>
+#include <openssl/crypto.h>
+#include <string.h>
 #include <unistd.h>
 
-/* Returns the current environment plus the secrets; it is freed when the command ends. A variable
- * that is already set keeps its value unless the user named it in --allow or --secrets KEY=NAME. */
+/* Refuses to replace a variable that the user has not named in --allow or --secrets KEY=NAME,
+ * because the writers of the vault choose the names. Keeping it would pass a wrong secret. */
+static int check_inherited(struct kl_cli *cli, const struct kl_cli_items *items)
+{
+    int code = KL_CLI_OK;
+
+    for (size_t i = 0; i < items->n; i++) {
+        const struct kl_cli_item *item = &items->at[i];
+        const char *set = cli->world->env(cli->world->ctx, item->key);
+
+        if (set != NULL && !kl_cli_is_allowed(cli, item) &&
+            (strlen(set) != item->value.len ||
+             (item->value.len != 0 && CRYPTO_memcmp(set, item->value.ptr, item->value.len) != 0))) {
+            code =
+                kl_cli_complain(cli, KL_CLI_CONFLICT,
+                                "%s is already set to another value than its secret; give "
+                                "--allow %s to replace it, or select other secrets with --secrets",
+                                item->key, item->key);
+        }
+    }
+    return code;
+}
+
+/* Returns the current environment plus the secrets; it is freed when the command ends. */
 static char **environment_with(struct kl_cli *cli, const struct kl_cli_items *items)
 {
     json_t *added = kl_cli_must(json_object());
@@ -28,19 +52,11 @@ static char **environment_with(struct kl_cli *cli, const struct kl_cli_items *it
     all = kl_cli_alloc(cli, (inherited + items->n + 1) * sizeof *all);
     for (size_t i = 0; i < items->n; i++) {
         const struct kl_cli_item *item = &items->at[i];
-        const char *set = cli->world->env(cli->world->ctx, item->key);
 
-        if (set == NULL || kl_cli_is_allowed(cli, item)) {
-            all[n++] = kl_cli_format(
-                cli, "%s=%s", item->key,
-                kl_cli_copy_text(cli, (const char *)item->value.ptr, item->value.len));
-            kl_cli_put(added, item->key, json_true());
-        } else if (!kl_bytes_eq(kl_bytes_str(set), item->value)) {
-            (void)kl_cli_complain(cli, KL_CLI_OK,
-                                  "%s is set already and keeps its value; give --allow %s to "
-                                  "replace it with the secret",
-                                  item->key, item->key);
-        }
+        all[n++] =
+            kl_cli_format(cli, "%s=%s", item->key,
+                          kl_cli_copy_text(cli, (const char *)item->value.ptr, item->value.len));
+        kl_cli_put(added, item->key, json_true());
     }
     for (size_t i = 0; i < inherited; i++) {
         if (json_object_getn(added, environ[i], strcspn(environ[i], "=")) == NULL &&
@@ -80,6 +96,7 @@ int kl_cli_exec_environment(struct kl_cli *cli, json_t *known, char ***out)
 
     code = code == KL_CLI_OK ? kl_cli_items_read(cli, &items) : code;
     code = code == KL_CLI_OK ? kl_cli_variables_of(cli, &items, known, &variables) : code;
+    code = code == KL_CLI_OK ? check_inherited(cli, &variables) : code;
     if (code == KL_CLI_OK) {
         *out = environment_with(cli, &variables);
     }

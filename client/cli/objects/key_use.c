@@ -235,7 +235,8 @@ int kl_cli_key_verify(struct kl_cli *cli)
     kl_cli_put(out, "keyId",
                kl_cli_id(kl_cli_vault_of(cli), "keys", kl_cli_name_of(cli),
                          cli->args.text[KL_OPT_VERSION]));
-    return kl_cli_print(cli, out, KL_CLI_COLUMNS(columns));
+    code = kl_cli_print(cli, out, KL_CLI_COLUMNS(columns));
+    return code == KL_CLI_OK && !valid ? KL_CLI_BAD_INPUT : code;
 }
 
 int kl_cli_key_random(struct kl_cli *cli)

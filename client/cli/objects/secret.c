@@ -295,6 +295,8 @@ int kl_cli_secret_show(struct kl_cli *cli)
     const char *encoding = cli->args.text[KL_OPT_ENCODING];
     struct kluis_secret *secret = NULL;
     enum kluis_status st;
+    json_t *result;
+    bool disguised;
 
     if (encoding != NULL && strcmp(encoding, "utf-8") != 0 && strcmp(encoding, "base64") != 0 &&
         strcmp(encoding, "hex") != 0) {
@@ -305,12 +307,26 @@ int kl_cli_secret_show(struct kl_cli *cli)
     }
     st = kluis_secret_get(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli),
                           cli->args.text[KL_OPT_VERSION], 0, &secret);
-    if (st == KLUIS_OK && (encoding == NULL || strcmp(encoding, "utf-8") == 0) &&
-        !kl_cli_utf8(secret->value, secret->value_len)) {
+    if (st != KLUIS_OK) {
+        return kl_cli_failed(cli, st);
+    }
+    result = kl_cli_secret_json(cli, secret, encoding);
+    disguised = (encoding == NULL || strcmp(encoding, "utf-8") == 0) &&
+                !kl_cli_utf8(secret->value, secret->value_len) &&
+                kl_cli_prints_member(cli, result, "value");
+    kluis_secret_free(secret);
+    /* A program would take the base64 text for the secret. */
+    if (disguised && cli->world->out_terminal == NULL) {
+        json_decref(result);
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                               "the value is not UTF-8 text; give --encoding base64 or hex, or get "
+                               "its bytes with kluis secret download");
+    }
+    if (disguised) {
         kl_cli_warn(cli, "kluis secret show: the value is not UTF-8 and is shown as base64; use "
                          "kluis secret download to get the raw bytes\n");
     }
-    return finish(cli, st, secret);
+    return kl_cli_object_print(cli, result, &kl_cli_secrets.one);
 }
 
 int kl_cli_secret_set_attributes(struct kl_cli *cli)

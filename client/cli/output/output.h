@@ -67,6 +67,8 @@ json_t *kl_cli_found_take(struct kl_cli_found *found);
 int kl_cli_query_read(struct kl_cli *cli);
 /* Applies --query to `result`. On KL_CLI_OK, *out is a new reference. */
 int kl_cli_query_find(struct kl_cli *cli, json_t *result, json_t **out);
+/* Returns true if the output for the object `result` depends on its member `name`. */
+bool kl_cli_prints_member(const struct kl_cli *cli, json_t *result, const char *name);
 /* Returns a new reference to the value at a plain path such as "a.b", "[0].a" or "[].a", or NULL if
  * there is none. */
 json_t *kl_cli_path(json_t *from, const char *path);

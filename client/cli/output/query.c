@@ -192,3 +192,31 @@ int kl_cli_query_find(struct kl_cli *cli, json_t *result, json_t **out)
                                           "json to see all fields",
                                           text);
 }
+
+/* Works like kl_cli_query_find(), but returns NULL instead of reporting an error. */
+static json_t *find_quietly(const struct kl_cli *cli, json_t *result)
+{
+    struct kl_jmespath_error error;
+
+    return cli->query != NULL ? kl_jmespath_find(cli->query, result, &error)
+                              : kl_cli_path(result, cli->args.text[KL_OPT_QUERY]);
+}
+
+bool kl_cli_prints_member(const struct kl_cli *cli, json_t *result, const char *name)
+{
+    json_t *other, *found, *found_in_other;
+    bool same;
+
+    if (cli->settings.output == KL_OUTPUT_NONE || !cli->args.given[KL_OPT_QUERY]) {
+        return cli->settings.output != KL_OUTPUT_NONE;
+    }
+    other = kl_cli_must(json_copy(result));
+    kl_cli_put(other, name, json_null());
+    found = find_quietly(cli, result);
+    found_in_other = find_quietly(cli, other);
+    same = json_equal(found, found_in_other);
+    json_decref(found_in_other);
+    json_decref(found);
+    json_decref(other);
+    return !same;
+}

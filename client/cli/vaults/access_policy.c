@@ -108,16 +108,16 @@ static int finish(struct kl_cli *cli, enum kluis_status st, struct kluis_access_
     return kl_cli_print(cli, out, KL_CLI_COLUMNS(one));
 }
 
-/* Warns if the vault uses RBAC, because an access policy then has no effect. */
-static void warn_role_based(struct kl_cli *cli, const char *vault)
+/* Reports a policy that has no effect. It is stored anyway, for a switch to access policies. */
+static void report_role_based(struct kl_cli *cli, const char *vault)
 {
     struct kluis_vault *v = NULL;
 
     if (kluis_vault_get(cli->client, vault, 0, &v) == KLUIS_OK && v->role_based) {
-        kl_cli_warn(cli,
-                    "kluis: warning: the vault %s uses RBAC, so access policies have no effect; "
-                    "grant access with kluis role assignment create\n",
-                    vault);
+        kl_cli_fall_short(cli,
+                          "the policy is stored, but has no effect while the vault %s uses RBAC; "
+                          "grant access with kluis role assignment create",
+                          vault);
     }
     kluis_vault_free(v);
 }
@@ -143,8 +143,10 @@ int kl_cli_policy_set(struct kl_cli *cli)
     if (code != KL_CLI_OK) {
         return code;
     }
-    warn_role_based(cli, vault);
     st = kluis_access_policy_set(cli->client, vault, &policy, 0, &list);
+    if (st == KLUIS_OK) {
+        report_role_based(cli, vault);
+    }
     return finish(cli, st, list);
 }
 
@@ -220,10 +222,10 @@ void kl_cli_policy_of_creator(struct kl_cli *cli, const char *vault)
     }
     kluis_whoami_free(me);
     if (st != KLUIS_OK) {
-        kl_cli_warn(cli,
-                    "kluis: warning: the vault was created, but your access policy could not be"
-                    " set, so you cannot use its contents: %s\n"
-                    "hint: grant access with kluis vault set-policy --name %s\n",
-                    kluis_last_error(), vault);
+        kl_cli_fall_short(
+            cli,
+            "the vault was created, but your access policy could not be set, so you cannot "
+            "use its contents: %s; ask an administrator to run kluis vault set-policy --name %s",
+            kluis_last_error(), vault);
     }
 }

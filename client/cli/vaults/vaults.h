@@ -8,7 +8,7 @@
 /* Sets *list to the vault's access policies; the caller releases it. */
 enum kluis_status kl_cli_policies(struct kl_cli *cli, const char *vault, json_t **list);
 /* Gives the creator of a new vault an access policy with every permission except purge. Does
- * nothing for a static token from the node configuration. A failure is only a warning. */
+ * nothing for a static token from the node configuration. A failure gives KL_CLI_PARTIAL. */
 void kl_cli_policy_of_creator(struct kl_cli *cli, const char *vault);
 
 /* ---- vault.c ---- */

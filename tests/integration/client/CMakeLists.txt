@@ -1,5 +1,5 @@
 # The kluis command and the example programs against a real node.
-foreach(script audit az_forms backup copies empty events issuers local_files openssl reasons recovery_keys
+foreach(script audit az_forms backup copies empty events exit_codes issuers local_files openssl reasons recovery_keys
                revocations terminal transfer versions)
   kluis_script(${script} 240 ${programs})
 endforeach()

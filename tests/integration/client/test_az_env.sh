@@ -9,7 +9,8 @@ trap 'rm -rf "$HOME"' EXIT
 cd "$HOME"
 unset KLUIS_ENDPOINT KLUIS_CA_FILE KLUIS_PROFILE KLUIS_TOKEN_FILE
 fail() { echo "$*" >&2; exit 1; }
-env_of() { kluis az-env --domain kluis.example "$@"; }
+# No node answers here, so the variables lack the tenant.
+env_of() { kluis az-env --domain kluis.example "$@" || [ $? = 10 ]; }
 # is WANT COMMAND...: checks that the standard output of the command is exactly WANT.
 is() {
     local got
@@ -41,6 +42,10 @@ grep -q 'Port 443 is assumed' err || fail "no warning about the port: $(cat err)
 KLUIS_TOKEN_FILE=none env_of --shell --https-port 443 >out 2>err
 if grep -q 'Port 443' err || ! grep -q 'ARM_TENANT_ID .* left out' err; then fail "$(cat err)"; fi
 if grep -q ARM_TENANT_ID out; then fail "a tenant was made up: $(cat out)"; fi
+status() { kluis az-env --domain kluis.example "$@" >out 2>err && echo 0 || echo $?; }
+is 10 status --shell
+is 10 status --query environment
+is 0 status --query cloud
 
 # ---- the exported values survive shell quoting
 (

@@ -41,8 +41,8 @@ is 600 stat -c %a .config/kluis/session
 if grep -rqF "$(cat secret)" .config; then fail "the secret is in the session"; fi
 fails 5 'at other endpoints' kluis whoami --endpoint "localhost:$port"
 KLUIS_TOKEN_FILE=$token is token kluis whoami --query kind # a token takes precedence over the login
-KLUIS_TOKEN_FILE=$token kluis login --service-principal -u "$(field appId root)" --password-file secret -o none 2>err
-grep -q 'KLUIS_TOKEN_FILE takes precedence over this login' err || fail "no warning: $(cat err)"
+KLUIS_TOKEN_FILE=$token fails 10 'KLUIS_TOKEN_FILE takes precedence over this login' \
+    kluis login --service-principal -u "$(field appId root)" --password-file secret
 
 # ---- the token of the env file yields to a login, and a token that the user chose does not
 (
@@ -75,7 +75,8 @@ grep -q 'KLUIS_TOKEN_FILE takes precedence over this login' err || fail "no warn
     KLUIS_PROFILE=profile is plain kluis whoami --query name
     KLUIS_PROFILE=profile KLUIS_TOKEN_FILE='' fails 5 'run kluis configure --defaults token_file=' kluis whoami
     rm "$token"
-    KLUIS_TOKEN_FILE=$token log_in plain
+    KLUIS_TOKEN_FILE=$token log_in plain && code=0 || code=$?
+    is 10 echo "$code"
     grep -q 'to use the login, run unset KLUIS_TOKEN_FILE' err || fail "no warning: $(cat err)"
     is plain kluis whoami --query name
     fails 8 'a token file takes precedence over your login' admin whoami

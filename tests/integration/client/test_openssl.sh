@@ -44,7 +44,7 @@ signs() {
     [ "$(key verify "$1" -a "$2" --digest "$(b64 d)" --signature "$signature" --query isValid)" = true ] ||
         fail "kluis does not accept $2 of $1"
     openssl dgst "-$digest" -binary other >d
-    [ "$(key verify "$1" -a "$2" --digest "$(b64 d)" --signature "$signature" --query isValid)" = false ] ||
+    [ "$(key verify "$1" -a "$2" --digest "$(b64 d)" --signature "$signature" --query isValid || echo $?)" = $'false\n7' ] ||
         fail "kluis accepts $2 of $1 for another text"
     ok
 }

@@ -96,7 +96,7 @@ is 'db.local p@ss w0rd#1 none' kluis exec -- sh -c 'echo "$APP_HOST $db_pass ${K
 is "$KLUIS_TOKEN_FILE" kluis exec --keep-credentials -- printenv KLUIS_TOKEN_FILE
 is "$(ls /proc/self/fd)" kluis exec -- ls /proc/self/fd
 is "$(grep SigBlk /proc/self/status)" kluis exec -- grep SigBlk /proc/self/status
-is mine env APP_HOST=mine kluis exec -- printenv APP_HOST
+refused 4 '--allow APP_HOST' env APP_HOST=mine kluis exec -- printenv APP_HOST
 is db.local env H=mine kluis exec --secrets H=APP_HOST -- printenv H
 refused 42 bye kluis exec -- sh -c 'echo bye >&2; exit 42'
 refused 127 'cannot run' kluis exec -- ./nothing

@@ -188,8 +188,7 @@ is "management.$at $tenant $subscription" env -u KLUIS_TOKEN_FILE KLUIS_CLIENT_I
 # --domain alone still means port 443, as behind a load balancer.
 is "management.kluis.localhost $tenant $subscription" for_terraform --domain kluis.localhost
 grep -qF -e "--https-port $https" said || fail "no warning about the port: $(cat said)"
-kluis az-env --domain other.example --https-port 443 --shell >/dev/null 2>said
-grep -qF 'serves kluis.localhost' said || fail "no warning about the domain: $(cat said)"
+refused 10 'serves kluis.localhost' kluis az-env --domain other.example --https-port 443 --shell
 echo wrong >wrong.token
 refused 2 'Give --domain' kluis az-env --token-file wrong.token
 
@@ -221,7 +220,7 @@ serve_once "127.0.0.2:$https" other
 SSL_CERT_FILE=root.crt is "$KLUIS_CA_FILE" ca_of --endpoint "127.0.0.2:$port" --endpoint "127.0.0.1:$port"
 wait $!
 "$kluisd" --reload "$pid"
-is none ca_of
+[ "$(ca_of || echo $?)" = $'none\n10' ] || fail "the CA is not left out: $(cat said)"
 grep -qF 'comes from the CA /CN=Company root' said || fail "no warning about the CA: $(cat said)"
 SSL_CERT_FILE=root.crt is "$PWD/root.crt" ca_of
 cat "$KLUIS_CA_FILE" root.crt >both.crt

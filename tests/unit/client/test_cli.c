@@ -38,7 +38,7 @@ TEST(cli, wrong_words)
     check_usage("vault list --json", "\"--json\". Did you mean --output?");
     check_usage("-", "unknown option \"-\"");
     check_usage("secret set --name a --vault-name v --expires tomorrow",
-                "--expires must be a date such as");
+                "--expires must be a time, not \"tomorrow\"");
     check_usage("secret set --name a --vault-name v --tags =x", "--tags takes KEY=VALUE or KEY");
     check_usage("secret set --name a --vault-name v --tags --expired 1",
                 "--tags takes KEY=VALUE or KEY, not \"--expired\"");
@@ -476,7 +476,7 @@ TEST(cli, files_are_exact)
     stage_stop(&s);
 }
 
-/* A value that is not UTF-8 is shown as base64, with a note on standard error. */
+/* A value that is not UTF-8 reaches a program only in an encoding that it has asked for. */
 TEST(cli, binary_values_are_shown_encoded)
 {
     struct stage s;
@@ -486,10 +486,14 @@ TEST(cli, binary_values_are_shown_encoded)
     memcpy(s.node.value, "\xff\x00\x01", 3);
     s.node.value_len = 3;
     r = run(&s.env, "secret show --vault-name t -n n -o json");
+    CHECK_EQ(r.code, KL_CLI_BAD_INPUT);
+    CHECK_STR(r.out, "");
+    CHECK(strstr(r.err, "not UTF-8") != NULL);
+    run_free(&r);
+    r = run(&s.env, "secret show --vault-name t -n n --encoding base64 -o json");
     CHECK_EQ(r.code, KL_CLI_OK);
     CHECK(strstr(r.out, "\"value\": \"/wAB\"") != NULL);
     CHECK(strstr(r.out, "\"valueEncoding\": \"base64\"") != NULL);
-    CHECK(strstr(r.err, "not UTF-8") != NULL);
     run_free(&r);
     r = run(&s.env, "secret show --vault-name t -n n --encoding hex --query value");
     CHECK_STR(r.out, "ff0001\n");

@@ -1,0 +1,87 @@
+#!/usr/bin/env bash
+# Checks that a command exits with 0 only if it has done what was asked.
+set -eu
+. "$(dirname "$0")/node.sh" "$@"
+kluis vault create --name team -o none
+export KLUIS_VAULT=team
+
+# ---- an invalid signature
+kluis key create --name release --kty EC -o none
+signed=$(printf '11%.0s' {1..32}) changed=$(printf '22%.0s' {1..32})
+signature=$(kluis key sign --name release -a ES256 --digest "$signed" --query signature)
+verify() { kluis key verify --name release -a ES256 --signature="$signature" --digest "$@"; }
+is true verify "$signed" --query isValid
+code=0
+verify "$changed" -o json >out 2>error || code=$?
+is '7 false' echo "$code" "$(jq .isValid out)"
+is '' cat error
+
+# ---- a variable that is already set
+kluis secret set --name db --value s3cret -o none
+DB=outdated refused 4 'give --allow DB' kluis exec --secrets db -- touch started
+DB=outdated refused 4 'give --allow DB' kluis exec --watch -- touch started
+DB='' refused 4 'give --allow DB' kluis exec -- touch started
+[ ! -e started ] || fail "the program was started"
+if grep -q s3cret error; then fail "the error has the secret"; fi
+DB=s3cret is s3cret kluis exec -- printenv DB
+DB=outdated is s3cret kluis exec --allow DB -- printenv DB
+DB=outdated is s3cret kluis exec --secrets DB=db -- printenv DB
+DB=outdated is mine kluis exec --allow DB -- env DB=mine printenv DB
+
+# ---- a value that is not text
+printf 'p\344ss' | kluis secret set --name latin --file - -o none 2>/dev/null
+for output in '--query value' '-o json' '-o tsv' '--query {v:value}' '--encoding utf-8'; do
+    # shellcheck disable=SC2086 # an option and its value
+    refused 7 'give --encoding base64' kluis secret show --name latin $output
+done
+is cORzcw== kluis secret show --name latin --encoding base64 --query value
+script -qec 'kluis secret show --name latin' /dev/null >screen
+grep -q cORzcw== screen && grep -q 'shown as base64' screen || fail "a terminal shows: $(cat screen)"
+is latin kluis secret show --name latin --query name
+is '' kluis secret show --name latin -o none
+
+# ---- changes that have no effect
+kluis principal create --kind service --name maker -o json >maker 2>/dev/null
+kluis vault create --name roles --enable-rbac-authorization -o none
+refused 10 'has no effect while the vault roles uses RBAC' \
+    kluis vault set-policy --name roles --spn maker --secret-permissions get
+refused 10 'KLUIS_VAULT overrides' kluis configure --defaults vault=roles
+kluis configure --defaults vault=team
+
+# ---- a creator who may not set access policies
+kluis role definition create -o none --role-definition '{"Name": "Maker",
+    "Actions": ["Microsoft.KeyVault/vaults/read", "Microsoft.KeyVault/vaults/write"],
+    "NotActions": ["Microsoft.KeyVault/vaults/accessPolicies/write"]}'
+kluis role assignment create --assignee maker --role Maker --scope / -o none
+as_maker() {
+    env -u KLUIS_TOKEN_FILE KLUIS_CLIENT_ID="$(jq -r .appId maker)" KLUIS_CLIENT_SECRET="$(jq -r .password maker)" "$@"
+}
+refused 10 'the vault was created, but your access policy' as_maker kluis vault create --name made --only-show-errors
+as_maker kluis vault create --name made2 --no-self-perms -o none
+
+# ---- each backup's name sorts after the earlier ones, even after --keep has removed them
+mkdir backups
+for what in team --cluster; do
+    for _ in 1 2 3 4 5; do
+        kluis backup run "$what" --directory backups --keep 1 --query '[0].file'
+    done >names
+    kluis backup run "$what" --directory backups --query '[0].file' >>names
+    [ "$(wc -l <names)" = 6 ] && LC_ALL=C sort --check --unique names || fail "$(cat names)"
+done
+
+# ---- a password that was set can be typed
+create() { printf '%b\n' "$2" | kluis principal create --kind user --name "$1" --password-file - -o none; }
+log_in() { printf '%b\n' "$2" | env -u KLUIS_TOKEN_FILE kluis login -u "$1" --password-file - -o none; }
+composed='gr\xc3\xbcne Birnen im Mai' decomposed='gru\xcc\x88ne Birnen im Mai'
+refused 7 'UTF-8' create ann 'gr\xfcne Birnen im Mai'
+refused 7 'control character' create ann 'gruene Birnen\tim Mai'
+create ann "$decomposed"
+log_in ann "$composed"
+log_in ann "$decomposed"
+
+# ---- times as date prints them
+for form in '' -R -Iseconds -Ins --rfc-3339=seconds; do
+    is 2099-03-04T05:06:07Z kluis secret set-attributes --name db --query attributes.expires \
+        --expires "$(LC_ALL=C date -u ${form:+"$form"} -d '2099-03-04 05:06:07Z')"
+done
+refused 2 'it has no zone' kluis secret set-attributes --name db --expires '2099-03-04 05:06:07'
