@@ -29,6 +29,7 @@ kluis_flags(fuzz_replay)
 
 kluis_fuzz(frame LINK kl_net)
 kluis_fuzz(proxy LINK kl_common)
+kluis_fuzz(time LINK kl_os kl_common)
 kluis_fuzz(destination LINK kl_archive)
 kluis_fuzz(command LINK kl_core kl_store)
 kluis_fuzz(entry LINK kl_core kl_store)
