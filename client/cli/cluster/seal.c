@@ -750,11 +750,10 @@ static void say_retired(struct kl_cli *cli, const struct kl_recovery_file *file,
         for (size_t k = 0; k < status->n_backup_keys; k++) {
             skipped = skipped && strcmp(status->backup_keys[k]->id, id) != 0;
         }
-        if (skipped && only[0] != 0) {
-            kl_cli_fall_short(cli, "backup key %s was not imported, because it has been retired",
-                              id);
-        } else if (skipped) {
-            kl_cli_warn(cli, "kluis: the retired backup key %s stays retired\n", id);
+        if (skipped) {
+            cli->shortfall =
+                kl_cli_complain(cli, only[0] == 0 ? KL_CLI_OK : KL_CLI_PARTIAL,
+                                "backup key %s was not imported, because it has been retired", id);
         }
     }
     kl_pb_wipe_free(&status->base, &kl_pb_allocator);

@@ -325,6 +325,8 @@ TEST(backup_keys, import_keeps_the_effect_of_retiring)
     DOES(&s, "kluisd --operator-token seal | "
              "kluis operator retire --key-id $(cat first-key) --force --proof-file -");
     SAYS(&s, 0, "has been retired", IMPORT "--file before --directory shares");
+    SAYS(&s, 10, "has been retired",
+         IMPORT "--file before --directory shares --key-id $(cat first-key)");
     SAYS(&s, 7, "BLOB_GEOGRAPHY", "kluis backup verify first.vault");
     DOES(&s, "kluis vault restore --with-access --file team.vault");
     SAYS(&s, 0, "hunter2", "kluis secret show --vault-name team --name db --query value");

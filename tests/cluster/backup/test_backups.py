@@ -120,7 +120,13 @@ def objects_return_unchanged(c, env):
     c.kluis(revoke, "keyCompromise")
     for word in objects:
         c.purge(*word.split("/"))
-    rows = c.kluis(f"{RESTORE} --objects", *objects, "secret/DB", env=env)
+
+    def incomplete(*words):
+        done = c.attempt(" ".join((RESTORE, *words, "-o json")), env=env)
+        assert done.returncode == 10, done
+        return json.loads(done.stdout)
+
+    rows = incomplete("--objects", *objects, "secret/DB")
     assert [(r["versions"], r["deletedVersionsLeftOut"]) for r in rows] == [
         (2, 1), (60, 0), (1, 0), (1, 0)] and not rows[3]["keyReuseDisabled"], rows
     assert contents() == before
@@ -131,7 +137,7 @@ def objects_return_unchanged(c, env):
     assert c.kluis(revoke, "superseded")["reason"] == "keyCompromise"
     c.kluis("certificate create --vault-name team --name web")
     assert team.ask("GET", "/keys/web")["key"]["x"] != before[-1]["key"]["x"]
-    rows = c.kluis(f"{RESTORE} --name other --objects certificate/web secret/gone", env=env)
+    rows = incomplete("--name other --objects certificate/web secret/gone")
     assert rows[0]["keyReuseDisabled"] and rows[1]["wasDeleted"], rows
     other = c.vault("other", 1)
     assert not other.ask("GET", "/certificates/web/policy")["key_props"]["reuse_key"]
@@ -269,10 +275,10 @@ def cluster_returns_from_a_kept_file(c, officer):
               f"{recovery.stem}-29990101T000000Z.cluster", recovery.name]
     for name in old + others:
         Path("kept", name).touch()
-    # Directories take the names of the next hour, so this run fails only after it has read everything.
+    # Directories take the names of the next two hours, so this run fails only after it has read everything.
     now = time.time()
     stamps = (time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(now + i))
-              for i in range(-PATIENCE_S, 3600 + PATIENCE_S))
+              for i in range(-PATIENCE_S, 7200 + PATIENCE_S))
     obstacles = [Path(f"kept/{recovery.stem}-{stamp}.cluster") for stamp in stamps]
     for path in obstacles:
         path.mkdir()
