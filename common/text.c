@@ -3,27 +3,81 @@
 
 #include "common/alloc.h"
 #include "common/buf.h"
-#include "common/utf16.h"
 
 #include <errno.h>
+#include <iconv.h>
 #include <limits.h>
 #include <openssl/bio.h>
 
-enum { PEM_FILE_MAX = 64 << 20, PART = 4096, DOS_END_OF_FILE = 0x1a };
+enum { PEM_FILE_MAX = 64 << 20, PART = 4096, UTF16_MARK_LEN = 2, DOS_END_OF_FILE = 0x1a };
 
-/* Returns the length of the byte order mark at the start of the text, or 0 if there is none. */
-static size_t mark_len(const uint8_t *p, size_t n)
+struct kl_text_mark kl_text_mark(struct kl_bytes file)
 {
-    if (n >= 2 && ((p[0] == 0xff && p[1] == 0xfe) || (p[0] == 0xfe && p[1] == 0xff))) {
-        return 2;
+    static const char *const marks[][2] = {
+        {KL_BYTE_ORDER_MARK, "utf-8"}, {"\xff\xfe", "utf-16le"}, {"\xfe\xff", "utf-16be"}};
+
+    for (size_t i = 0; i < sizeof marks / sizeof marks[0]; i++) {
+        const size_t n = strlen(marks[i][0]);
+
+        if (file.len >= n && memcmp(file.ptr, marks[i][0], n) == 0) {
+            return (struct kl_text_mark){marks[i][1], n};
+        }
     }
-    return n >= 3 && p[0] == 0xef && p[1] == 0xbb && p[2] == 0xbf ? 3 : 0;
+    return (struct kl_text_mark){"utf-8", 0};
 }
 
-bool kl_text_is_utf16(struct kl_bytes file)
+bool kl_text_is_wide(struct kl_bytes file)
 {
-    return mark_len(file.ptr, file.len) == 2 ||
-           (file.len >= 2 && (file.ptr[0] == 0) != (file.ptr[1] == 0));
+    while (file.len != 0 && file.ptr[file.len - 1] == 0) {
+        file.len--;
+    }
+    return kl_text_mark(file).len == UTF16_MARK_LEN ||
+           (file.len != 0 && memchr(file.ptr, 0, file.len) != NULL);
+}
+
+/* A direct conversion would leave the text in a buffer of glibc that is not wiped. Conversions to
+ * and from wchar_t use no such buffer. */
+bool kl_text_convert(const char *from, const char *to, struct kl_bytes text, char *out, size_t *len)
+{
+    const iconv_t steps[] = {iconv_open("WCHAR_T", from), iconv_open(to, "WCHAR_T")};
+    char *in = (char *)(uintptr_t)text.ptr; /* iconv() does not write to its input. */
+    wchar_t wide[PART / sizeof(wchar_t)];
+    size_t room = *len;
+    bool valid = (intptr_t)steps[0] != -1 && (intptr_t)steps[1] != -1;
+
+    while (valid && text.len != 0) {
+        char *p = (char *)wide;
+        size_t n = sizeof wide;
+
+        valid = iconv(steps[0], &in, &text.len, &p, &n) == 0 || errno == E2BIG;
+        p = (char *)wide;
+        n = sizeof wide - n;
+        valid = iconv(steps[1], &p, &n, &out, &room) == 0 && valid;
+    }
+    for (size_t i = 0; i < sizeof steps / sizeof steps[0]; i++) {
+        if ((intptr_t)steps[i] != -1) {
+            (void)iconv_close(steps[i]);
+        }
+    }
+    kl_wipe(wide, sizeof wide);
+    *len -= room;
+    return valid;
+}
+
+bool kl_text_exact(struct kl_bytes file, char *out, size_t *len)
+{
+    const struct kl_text_mark mark = kl_text_mark(file);
+
+    if (mark.len == UTF16_MARK_LEN) {
+        *len = kl_text_room(file.len) - 1;
+        return kl_text_convert(mark.encoding, "utf-8",
+                               kl_bytes_of(file.ptr + mark.len, file.len - mark.len), out, len);
+    }
+    *len = file.len - mark.len;
+    if (*len != 0) {
+        memcpy(out, file.ptr + mark.len, *len);
+    }
+    return true;
 }
 
 /* Replaces CR LF and CR with LF, in place. Returns the new length. */
@@ -45,18 +99,10 @@ static size_t unify_line_ends(uint8_t *text, size_t len)
 
 bool kl_text_decode(struct kl_bytes file, char *out)
 {
-    const size_t mark = mark_len(file.ptr, file.len);
     uint8_t *text = (uint8_t *)out;
-    size_t n = file.len - mark;
-    bool valid = true;
+    size_t n = 0;
+    const bool valid = kl_text_exact(file, out, &n);
 
-    if (kl_text_is_utf16(file)) {
-        const bool big = file.ptr[0] == (mark == 0 ? 0 : 0xfe);
-
-        valid = kl_utf16_decode(kl_bytes_of(file.ptr + mark, n), big, text, &n);
-    } else if (n != 0) {
-        memcpy(text, file.ptr + mark, n);
-    }
     n -= n != 0 && text[n - 1] == DOS_END_OF_FILE;
     n = unify_line_ends(text, n);
     text[n] = '\0';
@@ -84,7 +130,7 @@ static BIO *pem_of(struct kl_buf *text)
     size_t n = 0;
 
     for (size_t i = 0; i < text->len;) {
-        const size_t mark = mark_len(text->ptr + i, text->len - i);
+        const size_t mark = kl_text_mark(kl_bytes_of(text->ptr + i, text->len - i)).len;
 
         /* Like OpenSSL, ignore what trails a line. CR CR LF must not become an empty line. */
         while (text->ptr[i] == '\n' && n != 0 && strchr("\r \t", text->ptr[n - 1]) != NULL) {

@@ -7,21 +7,39 @@
 #include <openssl/types.h>
 
 #define KL_BYTE_ORDER_MARK "\xef\xbb\xbf" /* in UTF-8 */
+/* The end of a message about a file for which kl_text_is_wide() is true. */
+#define KL_TEXT_WIDE "is saved as UTF-16 or has NUL bytes; save it as UTF-8"
 
-/* Returns true if the file starts with a byte order mark of UTF-16, or with an ASCII character in
- * UTF-16. */
-bool kl_text_is_utf16(struct kl_bytes file);
+/* A byte order mark. */
+struct kl_text_mark {
+    const char *encoding; /* "utf-8", "utf-16le" or "utf-16be" */
+    size_t len;
+};
+/* Returns the mark at the start of a file. A file without one has the length 0 and is UTF-8. */
+struct kl_text_mark kl_text_mark(struct kl_bytes file);
 
-/* Returns the room that kl_text_decode() needs for a file of n bytes. */
+/* Returns true if the file cannot be read as UTF-8 text, because it has a mark of UTF-16, or NUL
+ * bytes other than padding at its end. */
+bool kl_text_is_wide(struct kl_bytes file);
+#define kl_text_is_utf16 kl_text_is_wide
+
+/* Converts text between two encodings of iconv(). *len is the room in `out`, and becomes the length
+ * of the result. Returns false if the text is invalid; `out` then holds the text before the fault. */
+bool kl_text_convert(const char *from, const char *to, struct kl_bytes text, char *out,
+                     size_t *len);
+
+/* Returns the room that the next two functions need for a file of n bytes. */
 static inline size_t kl_text_room(size_t n)
 {
     return n + n / 2 + 1;
 }
 
-/* Copies a file to `out` as a string without a byte order mark and with LF line ends, and converts
- * UTF-16 to UTF-8. Returns false if the file has invalid UTF-16, or a NUL before the end of its
- * text; `out` then holds the text before the fault. Other bytes are not checked. `out` must not
- * overlap the file, and the caller wipes all of its room if the text is secret. */
+/* Copies a file to `out` without its byte order mark, converts it to UTF-8 if that is a mark of
+ * UTF-16, and changes nothing else. Returns false for invalid UTF-16; other bytes are not checked.
+ * `out` must not overlap the file, and the caller wipes all of its room if the text is secret. */
+bool kl_text_exact(struct kl_bytes file, char *out, size_t *len);
+/* Works like kl_text_exact(), but gives a string with LF line ends. Also returns false if the text
+ * has a NUL, as UTF-16 without a mark has; `out` then holds the text before the fault. */
 bool kl_text_decode(struct kl_bytes file, char *out);
 
 /* Shortens a string by the pair of single or double quotes around it, if there is one. Returns its

@@ -143,15 +143,6 @@ static enum kl_status read_bytes(const struct source *from, const char *what, co
               : complain(from, KL_IO, "cannot read the %s %s: %s", what, path, strerror(error));
 }
 
-/* Returns true if the file is a C string that was written with its terminator or with padding. */
-static bool ends_with_nul(struct kl_bytes file)
-{
-    while (file.len != 0 && file.ptr[file.len - 1] == 0) {
-        file.len--;
-    }
-    return !kl_text_is_utf16(file) && memchr(file.ptr, 0, file.len) == NULL;
-}
-
 /* Reads a text file as kl_text_decode() does, into max + 1 bytes. */
 static enum kl_status read_file(const struct source *from, const char *what, const char *path,
                                 char *out, size_t max)
@@ -171,12 +162,14 @@ static enum kl_status read_file(const struct source *from, const char *what, con
     st = read_bytes(from, what, path, raw, wide_max + 1, &file.len);
     valid = kl_text_decode(file, text);
     if (st == KL_OK &&
-        (file.len > (kl_text_is_utf16(file) ? wide_max : max) || strlen(text) > max)) {
+        (file.len > (kl_text_is_wide(file) ? wide_max : max) || strlen(text) > max)) {
         st = complain(from, KL_TOO_LARGE, "%s: the %s may have at most %zu bytes", path, what, max);
-    } else if (st == KL_OK && !valid && !ends_with_nul(file)) {
+    } else if (st == KL_OK && !valid &&
+               kl_text_is_wide(file)) { /* Padding with NULs is harmless. */
         st = complain(from, KL_IO,
-                      "the %s %s is not text, or mixes UTF-8 with UTF-16; save it as UTF-8", what,
-                      path);
+                      "the %s %s is not text, is UTF-16 without a byte order mark, or mixes UTF-8 "
+                      "with UTF-16; save it as UTF-8",
+                      what, path);
     } else if (st == KL_OK) {
         memcpy(out, text, strlen(text) + 1);
     }
@@ -191,7 +184,7 @@ static enum kl_status check_variable(const struct source *from, const char *name
     const char *flaw =
         value == NULL                 ? NULL
         : strchr(value, '\r') != NULL ? "a carriage return"
-        : strstr(value, KL_BYTE_ORDER_MARK) != NULL || kl_text_is_utf16(kl_bytes_str(value))
+        : strstr(value, KL_BYTE_ORDER_MARK) != NULL || kl_text_is_wide(kl_bytes_str(value))
             ? "a byte order mark"
             : NULL;
 

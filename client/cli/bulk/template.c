@@ -14,6 +14,7 @@
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
 #include "common/names.h"
+#include "common/text.h"
 
 #define BLANKS " \t"
 
@@ -326,8 +327,7 @@ int kl_cli_template_read(struct kl_cli *cli, const char **path, const char **tex
     *text = (const char *)file;
     *path = strcmp(*path, "-") == 0 ? "standard input" : *path;
     if (strlen(*text) != n) {
-        return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
-                               "%s has NUL bytes and may be UTF-16; save it as UTF-8", *path);
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s " KL_TEXT_WIDE, *path);
     }
     code = kl_cli_template_walk(cli, *path, *text, items, NULL);
     if (code == KL_CLI_OK && items->n == 0) {

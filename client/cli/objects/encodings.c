@@ -8,6 +8,7 @@
  */
 #include "client/cli/objects/objects.h"
 #include "client/cli/util/util.h"
+#include "common/text.h"
 
 #include <string.h>
 #include <strings.h>
@@ -64,24 +65,20 @@ static bool is_ascii(struct kl_bytes text)
     return i == text.len;
 }
 
-static bool begins(struct kl_bytes text, const char *with)
-{
-    return text.len >= strlen(with) && memcmp(text.ptr, with, strlen(with)) == 0; /* not secret */
-}
-
 /* Warns if the file starts with a byte order mark, which would be an invisible part of the
  * value. */
 static void warn_of_mark(struct kl_cli *cli, struct kl_bytes file)
 {
-    bool big = begins(file, "\xfe\xff");
+    const struct kl_text_mark mark = kl_text_mark(file);
+    const enum encoding marked = mark.len == 0 ? PLAIN : encoding_of(mark.encoding);
     struct kl_bytes text;
 
-    if ((big || begins(file, "\xff\xfe")) && kl_cli_from_utf16(cli, file, big, &text)) {
+    if (marked > UTF8 && kl_cli_plain_text(cli, file, &text)) {
         (void)kl_cli_complain(cli, KL_CLI_OK,
                               "the file looks like UTF-16 and is stored byte for byte; use "
                               "--encoding %s to store its text as UTF-8",
-                              encodings[big ? UTF16BE : UTF16LE].name);
-    } else if (begins(file, "\xef\xbb\xbf")) {
+                              mark.encoding);
+    } else if (marked == UTF8) {
         (void)kl_cli_complain(cli, KL_CLI_OK,
                               "the stored value begins with the byte order mark of the file; "
                               "programs that read the secret may not expect it");
@@ -90,12 +87,18 @@ static void warn_of_mark(struct kl_cli *cli, struct kl_bytes file)
 
 /* Converts UTF-16 to UTF-8 and drops the byte order mark. Fails if the mark has the other byte
  * order. */
-static bool text_of_utf16(struct kl_cli *cli, struct kl_bytes file, bool big, struct kl_bytes *out)
+static bool text_of_utf16(struct kl_cli *cli, struct kl_bytes file, enum encoding encoding,
+                          struct kl_bytes *out)
 {
-    size_t mark = begins(file, big ? "\xfe\xff" : "\xff\xfe") ? 2 : 0;
+    const enum encoding marked = encoding_of(kl_text_mark(file).encoding);
+    char *text;
 
-    return !begins(file, big ? "\xff\xfe" : "\xfe\xff") &&
-           kl_cli_from_utf16(cli, kl_bytes_of(file.ptr + mark, file.len - mark), big, out);
+    if (marked != UTF8) {
+        return marked == encoding && kl_cli_plain_text(cli, file, out);
+    }
+    text = kl_cli_alloc(cli, kl_text_room(file.len));
+    *out = kl_bytes_of(text, kl_text_room(file.len));
+    return kl_text_convert(encodings[encoding].name, "utf-8", file, text, &out->len);
 }
 
 static bool value_of(struct kl_cli *cli, enum encoding encoding, struct kl_bytes file,
@@ -109,7 +112,7 @@ static bool value_of(struct kl_cli *cli, enum encoding encoding, struct kl_bytes
         return is_ascii(file);
     case UTF16LE:
     case UTF16BE:
-        return text_of_utf16(cli, file, encoding == UTF16BE, value);
+        return text_of_utf16(cli, file, encoding, value);
     case BASE64:
     case HEX:
         *value = encode(cli, encoding, file);
@@ -244,8 +247,10 @@ int kl_cli_value_file(struct kl_cli *cli, const struct kluis_secret *secret, str
     if (encoding == BASE64 || encoding == HEX) {
         decode_or_encode(cli, secret, encoding, file);
     } else if (encoding == UTF16LE || encoding == UTF16BE) {
-        if (kl_cli_utf8(secret->value, secret->value_len)) {
-            *file = kl_cli_to_utf16(cli, *file, encoding == UTF16BE);
+        const struct kl_bytes wide = kl_cli_to_utf16(cli, *file, encoding == UTF16BE);
+
+        if (wide.len != 0) {
+            *file = wide;
         } else if (asked != NULL) {
             return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
                                    "the value is not UTF-8 text, so it cannot be converted to %s; "

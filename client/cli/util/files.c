@@ -7,6 +7,7 @@
 #include "common/alloc.h"
 #include "common/buf.h"
 #include "common/os/os.h"
+#include "common/text.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -253,13 +254,10 @@ int kl_cli_write_encoded(struct kl_cli *cli, const char *path, const char *label
 }
 
 /* Converts a password file to UTF-8. Unlike kl_cli_text_of(), this keeps a final Ctrl-Z and accepts
- * a NUL, so that a file gives the same password as in earlier releases. */
+ * padding with NULs, so that a file gives the same password as in earlier releases. */
 static bool password_text(struct kl_cli *cli, struct kl_bytes file, struct kl_bytes *out)
 {
-    const bool unmarked_utf16 = file.len >= 2 && (file.ptr[0] == 0) != (file.ptr[1] == 0);
-
-    return unmarked_utf16 ? kl_cli_from_utf16(cli, file, file.ptr[0] == 0, out)
-                          : kl_cli_plain_text(cli, file, out);
+    return kl_cli_plain_text(cli, file, out) && !kl_text_is_wide(*out);
 }
 
 int kl_cli_password(struct kl_cli *cli, const char **out)

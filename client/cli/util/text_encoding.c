@@ -14,6 +14,25 @@ bool kl_cli_skip(const char **p, const char *word)
     return there;
 }
 
+bool kl_cli_plain_text(struct kl_cli *cli, struct kl_bytes file, struct kl_bytes *out)
+{
+    char *text = kl_cli_alloc(cli, kl_text_room(file.len));
+
+    out->ptr = (const uint8_t *)text;
+    return kl_text_exact(file, text, &out->len);
+}
+
+struct kl_bytes kl_cli_to_utf16(struct kl_cli *cli, struct kl_bytes text, bool big)
+{
+    size_t n = 2 * text.len;
+    char *out = kl_cli_alloc(cli, n + 2);
+
+    memcpy(out, big ? "\xfe\xff" : "\xff\xfe", 2);
+    return kl_text_convert("utf-8", big ? "utf-16be" : "utf-16le", text, out + 2, &n)
+               ? kl_bytes_of(out, n + 2)
+               : kl_bytes_of(NULL, 0);
+}
+
 const char *kl_cli_text_of(struct kl_cli *cli, struct kl_bytes file)
 {
     char *text = kl_cli_alloc(cli, kl_text_room(file.len));
@@ -27,9 +46,9 @@ int kl_cli_saved_text(struct kl_cli *cli, const char *path, struct kl_bytes file
     size_t line = 1;
 
     if (text == NULL) {
-        return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
-                               "%s is not UTF-8 or UTF-16 text; save it as plain text in UTF-8",
-                               path);
+        return kl_cli_complain(
+            cli, KL_CLI_BAD_INPUT,
+            "%s is not text, or is UTF-16 without a byte order mark; save it as UTF-8", path);
     }
     for (const char *p = text; *p != '\0'; line++) {
         const size_t n = strcspn(p, "\n");

@@ -115,18 +115,14 @@ bool kl_cli_utf8(const uint8_t *p, size_t n);
 /* Decodes the first character of n > 0 bytes of valid UTF-8, and returns its length in bytes. */
 size_t kl_cli_character(const uint8_t *p, size_t n, uint32_t *out);
 bool kl_cli_has_line_end(struct kl_bytes text);
-/* Converts UTF-16 (big-endian if `big`) to UTF-8. Returns false if the input is not valid
- * UTF-16. */
-bool kl_cli_from_utf16(struct kl_cli *cli, struct kl_bytes text, bool big, struct kl_bytes *out);
-/* Removes the byte order mark from a text file, and converts UTF-16 to UTF-8. Returns false if the
- * file cannot be decoded. */
-bool kl_cli_plain_text(struct kl_cli *cli, struct kl_bytes file, struct kl_bytes *out);
-/* Converts valid UTF-8 to UTF-16 that starts with a byte order mark. */
-struct kl_bytes kl_cli_to_utf16(struct kl_cli *cli, struct kl_bytes text, bool big);
 
 /* ---- text_encoding.c: text files; the results stay valid until the command ends ---- */
 /* Advances *p past `word` and returns true if the text at *p starts with that word. */
 bool kl_cli_skip(const char **p, const char *word);
+/* Sets *out to the text of a file as kl_text_exact() converts it. Returns false if that fails. */
+bool kl_cli_plain_text(struct kl_cli *cli, struct kl_bytes file, struct kl_bytes *out);
+/* Converts UTF-8 to UTF-16 with a byte order mark. The result is empty if the text is invalid. */
+struct kl_bytes kl_cli_to_utf16(struct kl_cli *cli, struct kl_bytes text, bool big);
 /* Returns the text of a file as kl_text_decode() converts it, or NULL if the file is not text. */
 const char *kl_cli_text_of(struct kl_cli *cli, struct kl_bytes file);
 /* Converts a UTF-8 or UTF-16 file to UTF-8 with LF line endings and no byte order mark. Reports an

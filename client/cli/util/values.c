@@ -1,9 +1,8 @@
-/* Converts between bytes and hex, base64, UTF-8 or UTF-16, and creates simple JSON values. */
+/* Converts between bytes and hex, base64 or UTF-8, and creates simple JSON values. */
 #include "client/cli/util/util.h"
 #include "common/base64.h"
 #include "common/names.h"
 #include "common/os/datetime.h"
-#include "common/utf16.h"
 
 #include <assert.h>
 #include <string.h>
@@ -116,57 +115,6 @@ bool kl_cli_has_line_end(struct kl_bytes text)
 {
     return text.len != 0 &&
            (memchr(text.ptr, '\n', text.len) != NULL || memchr(text.ptr, '\r', text.len) != NULL);
-}
-
-/* ---------------------------------------------------------------- UTF-16 */
-
-bool kl_cli_from_utf16(struct kl_cli *cli, struct kl_bytes text, bool big, struct kl_bytes *out)
-{
-    uint8_t *bytes = kl_cli_alloc(cli, kl_utf16_decoded_max(text.len) + 1);
-    size_t n = 0;
-    const bool ok = kl_utf16_decode(text, big, bytes, &n);
-
-    *out = kl_bytes_of(bytes, n);
-    return ok;
-}
-
-static uint8_t *put_unit(uint8_t *to, uint32_t unit, bool big)
-{
-    to[big ? 0 : 1] = (uint8_t)(unit >> 8);
-    to[big ? 1 : 0] = (uint8_t)unit;
-    return to + 2;
-}
-
-struct kl_bytes kl_cli_to_utf16(struct kl_cli *cli, struct kl_bytes text, bool big)
-{
-    uint8_t *bytes = kl_cli_alloc(cli, 2 * text.len + 2);
-    uint8_t *to = put_unit(bytes, 0xfeff, big);
-
-    for (size_t i = 0; i < text.len;) {
-        uint32_t c = 0;
-
-        i += kl_cli_character(text.ptr + i, text.len - i, &c);
-        if (c >= 0x10000) {
-            to = put_unit(to, 0xd800 + ((c - 0x10000) >> 10), big);
-            c = 0xdc00 + (c & 0x3ff);
-        }
-        to = put_unit(to, c, big);
-    }
-    return kl_bytes_of(bytes, (size_t)(to - bytes));
-}
-
-bool kl_cli_plain_text(struct kl_cli *cli, struct kl_bytes file, struct kl_bytes *out)
-{
-    static const uint8_t mark[] = {0xef, 0xbb, 0xbf};
-    const bool big = file.len >= 2 && file.ptr[0] == 0xfe && file.ptr[1] == 0xff;
-
-    if (big || (file.len >= 2 && file.ptr[0] == 0xff && file.ptr[1] == 0xfe)) {
-        return kl_cli_from_utf16(cli, kl_bytes_of(file.ptr + 2, file.len - 2), big, out);
-    }
-    *out = file.len >= sizeof mark && memcmp(file.ptr, mark, sizeof mark) == 0
-               ? kl_bytes_of(file.ptr + sizeof mark, file.len - sizeof mark)
-               : file;
-    return true;
 }
 
 json_t *kl_cli_text(const char *text)

@@ -171,8 +171,8 @@ fails 5 'secrets/list' ann secret list --vault-name roles
 marked() { printf '\357\273\277'; cat; }
 cr() { tr '\n' '\r'; }
 wide() { sed 's/$/\r/' | marked | iconv -f UTF-8 -t UTF-16LE; }
-unmarked() { iconv -t UTF-16BE; }
-for saved in marked cr wide unmarked; do (
+big() { marked | iconv -f UTF-8 -t UTF-16BE; }
+for saved in marked cr wide big; do (
     umask 077
     export XDG_CONFIG_HOME=$dir/saved KLUIS_PROFILE=saved.profile
     $saved <"$token" >saved.token
@@ -192,6 +192,11 @@ for saved in marked cr wide unmarked; do (
     sed -E "s,= .*/(ca.crt|node.crt|node.key)\$,= $dir/saved.\1," node/kluisd.conf | cr >node/saved.conf
     "$kluisd" --check --config node/saved.conf >out 2>&1 || fail "$saved: $(cat out)"
 ); done
+for order in LE BE; do # UTF-16 without a mark is refused, and not read as its first character
+    (umask 077 && iconv -t UTF-16$order <"$token" >unmarked)
+    fails 8 'UTF-16 without a byte order mark' kluis whoami --token-file unmarked
+    fails 7 'save it as UTF-8' kluis login -u ann@example.org --password-file unmarked
+done
 printf 'correct horse battery\0\0\0' >padded
 XDG_CONFIG_HOME=$dir/saved kluis login -u ann@example.org --password-file padded -o none
 echo "ca_file = \"$KLUIS_CA_FILE" >profile

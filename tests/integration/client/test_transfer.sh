@@ -131,7 +131,7 @@ until kluis events -o none 2>error; do # wait until the node has raised its feat
     sleep 0.2
 done
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=www -keyout key -out crt 2>/dev/null
-saved() { { echo 'Our key'; cat "$@"; } | sed 's/.*/  "&";\r\n\r/' | iconv -t UTF-16LE; }
+saved() { { echo 'Our key'; cat "$@"; } | sed 's/.*/  "&";\r\n\r/' | iconv -t UTF-16; }
 saved key | kluis key import -n www-key -f - -o none
 kluis key download -n www-key -f - | cmp - <(openssl pkey -in key -pubout)
 saved crt key | kluis certificate import -n www -f - -o none

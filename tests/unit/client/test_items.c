@@ -63,18 +63,15 @@ static int import(struct desk *d, struct kl_bytes file)
     return code == KL_CLI_OK ? kl_cli_items_name(&d->cli, &d->items) : code;
 }
 
-enum { SAVINGS_N = 6 };
+enum { SAVINGS_N = 4 };
 
-/* Returns the text in encoding number `how`: UTF-8 or either byte order of UTF-16, with or without
- * a byte order mark. */
+/* Returns the text in encoding number `how`: UTF-8 with or without a byte order mark, or either
+ * byte order of UTF-16. */
 static struct kl_bytes saved(struct desk *d, const char *text, size_t how)
 {
-    const size_t cut = how % 2 == 0 ? 0 : how < 2 ? 3 : 2;
-    const struct kl_bytes file = how < 2
-                                     ? kl_bytes_str(kl_cli_format(&d->cli, "\xef\xbb\xbf%s", text))
-                                     : kl_cli_to_utf16(&d->cli, kl_bytes_str(text), how >= 4);
-
-    return kl_bytes_of(file.ptr + cut, file.len - cut);
+    return how < 2
+               ? kl_bytes_str(kl_cli_format(&d->cli, "%s%s", how == 0 ? "\xef\xbb\xbf" : "", text))
+               : kl_cli_to_utf16(&d->cli, kl_bytes_str(text), how == 3);
 }
 
 /* A file gives the same secrets in every supported syntax and encoding. */
@@ -146,6 +143,7 @@ TEST(items, files_that_are_refused)
     check_refused(d,
                   import(d, kl_bytes_str(kl_cli_format(&d->cli, "A=%025600d\nB=%025601d", 1, 1))),
                   "f:2: B: the value may have at most 25600 bytes");
+    check_refused(d, import(d, kl_bytes_of("A\0=\0x\0", 6)), "UTF-16 without a byte order mark");
     desk_free(d);
 }
 

@@ -39,6 +39,38 @@ TEST(text, any_file_gives_a_string_without_carriage_returns)
     }
 }
 
+/* Only a byte order mark makes a file UTF-16, and kl_text_exact() changes no character. */
+TEST(text, the_mark_names_the_encoding)
+{
+    char text[FILE_MAX];
+    size_t n = 0;
+
+    CHECK(kl_text_exact(kl_bytes_of("\xfe\xff\xfe\xff\0\r\0\0\0\x1a", 10), text, &n));
+    CHECK(kl_bytes_eq(kl_bytes_of(text, n), kl_bytes_of(KL_BYTE_ORDER_MARK "\r\0\x1a", 6)));
+    CHECK(kl_text_decode(kl_bytes_of("\xff\xfeh\0\r\0\n\0", 8), text));
+    CHECK_STR(text, "h\n");
+    CHECK(!kl_text_decode(kl_bytes_of("h\0i\0", 4), text));
+    CHECK(!kl_text_decode(kl_bytes_of("\0h\0i", 4), text));
+    CHECK(!kl_text_decode(kl_bytes_of("\xff\xfeh\0\0\xdci\0", 8), text));
+    CHECK_STR(text, "h");
+    CHECK(!kl_text_decode(kl_bytes_of("\xff\xfeh\0i", 5), text));
+}
+
+/* The conversion works in parts, and must not split a character between two of them. */
+TEST(text, a_long_text_is_converted_whole)
+{
+    static const char some[] = "a\xf0\x9f\x94\x91\xe2\x82\xac";
+    static char text[2000 * (sizeof some - 1)], wide[2 * sizeof text], back[sizeof text];
+    size_t wide_len = sizeof wide, back_len = sizeof back;
+
+    for (size_t i = 0; i < sizeof text; i++) {
+        text[i] = some[i % (sizeof some - 1)];
+    }
+    CHECK(kl_text_convert("utf-8", "utf-16le", kl_bytes_of(text, sizeof text), wide, &wide_len));
+    CHECK(kl_text_convert("utf-16le", "utf-8", kl_bytes_of(wide, wide_len), back, &back_len));
+    CHECK(kl_bytes_eq(kl_bytes_of(back, back_len), kl_bytes_of(text, sizeof text)));
+}
+
 /* OpenSSL ignores blanks and carriage returns before a line feed, but refuses an empty line. */
 TEST(text, a_pem_line_has_one_end)
 {
