@@ -833,10 +833,7 @@ static enum kl_status read_file(int fd, const char *path, struct kl_buf *text, c
     if (st != KL_OK) {
         (void)snprintf(err, err_len, "%s: no memory to read the configuration", path);
     } else if (strlen((const char *)text->ptr) + 1 != text->len) {
-        (void)snprintf(err, err_len, "%s: %s", path,
-                       text->len > 2 && kl_text_is_utf16(kl_buf_bytes(text))
-                           ? "the file is saved as UTF-16; save it as UTF-8"
-                           : "the file contains a NUL byte, so it is not a text file");
+        (void)snprintf(err, err_len, "%s: the file " KL_TEXT_WIDE, path);
         st = KL_INVALID_ARGUMENT;
     }
     return st;

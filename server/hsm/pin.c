@@ -18,8 +18,8 @@ static const char *take_line(struct kl_pin *pin, size_t n)
     const char *line;
     size_t len;
 
-    if (kl_text_is_utf16(kl_bytes_of(pin->text, n))) {
-        return "the file is saved as UTF-16; save it as plain text";
+    if (kl_text_is_wide(kl_bytes_of(pin->text, n))) {
+        return "the file " KL_TEXT_WIDE;
     }
     line = strlen(pin->text) == n ? kl_file_line(pin->text) : "";
     len = strlen(line);

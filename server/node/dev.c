@@ -104,9 +104,8 @@ static enum kl_status dev_token(const char *dir, char sha256_hex[65], char *err,
     if (fd >= 0) {
         (void)close(fd);
     }
-    if (st == KL_OK && kl_text_is_utf16(kl_bytes_of(text, (size_t)n))) {
-        (void)snprintf(err, err_len, "%s: the file is saved as UTF-16; save it as plain text",
-                       path);
+    if (st == KL_OK && kl_text_is_wide(kl_bytes_of(text, (size_t)n))) {
+        (void)snprintf(err, err_len, "%s: the file " KL_TEXT_WIDE, path);
         st = KL_CORRUPT;
     }
     line = kl_file_line(text);

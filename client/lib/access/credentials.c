@@ -95,7 +95,13 @@ static enum kl_status decode(const struct kl_credentials *c, struct kl_buf *file
         BIO_free(pem);
         kl_fork_unblock();
     } else if (st == KL_OK) {
-        (void)kl_text_decode(kl_buf_bytes(file), (char *)at); /* Only the first line matters. */
+        kl_fork_block(); /* iconv_open() takes a lock. */
+        /* Only the first line matters, but a fault within it must not leave a part of the proof. */
+        if (!kl_text_decode(kl_buf_bytes(file), (char *)at) && strchr((char *)at, '\n') == NULL &&
+            kl_text_is_wide(kl_buf_bytes(file))) {
+            at[0] = '\0';
+        }
+        kl_fork_unblock();
     }
     kl_buf_wipe(file);
     *file = text;
@@ -120,7 +126,7 @@ static const char *proof_in(const struct kl_credentials *c, const char *path, ch
                                      : kl_settings_session_token(text, c->endpoints);
     }
     if (proof == NULL || proof[0] == '\0' || (c->kind == BEARER && !kl_token_ok(proof))) {
-        kl_client_explain("%s is empty, or does not begin with a %s", path,
+        kl_client_explain("%s is empty, or does not begin with a %s in UTF-8", path,
                           c->kind == SECRET ? "client secret" : "token");
         return NULL;
     }

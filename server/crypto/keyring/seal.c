@@ -113,9 +113,9 @@ static const char *key_of(struct kl_bytes file, uint8_t out[KL_KEY_LEN])
     is = strlen(line) == HEX_LEN && kl_hex_decode(line, out, KL_KEY_LEN) == KL_OK;
     kl_wipe(text, sizeof text);
     return is ? NULL
-           : kl_text_is_utf16(file)
-               ? "the file must hold one line of 64 hex digits and nothing else, but it is saved "
-                 "as UTF-16; save it as plain text"
+           : kl_text_is_wide(file)
+               ? "the file must hold one line of 64 hex digits and nothing else, but "
+                 "it " KL_TEXT_WIDE
                : "the file must hold one line of 64 hex digits and nothing else";
 }
 

@@ -236,8 +236,8 @@ enum kl_status kl_share_parse(struct kl_bytes text, struct kl_share *out, const 
     const bool whole = split(text, line, f);
     enum kl_status st = KL_INVALID_ARGUMENT;
 
-    if (kl_text_is_utf16(text)) {
-        *why = "the share is saved as UTF-16; save it as plain text";
+    if (kl_text_is_wide(text)) {
+        *why = "the share " KL_TEXT_WIDE;
     } else if (strcmp(line, head) != 0) {
         *why = "the text is not a share: a share starts with kluis-share";
     } else if (!whole || !hex_field(f[1], share.set, KL_SEAL_ID_LEN) ||

@@ -6,7 +6,7 @@
 
 #include "common/fips.h"
 #include "common/limits.h"
-#include "common/utf16.h"
+#include "common/text.h"
 #include "server/crypto/private.h"
 
 #include <openssl/core_names.h>
@@ -18,38 +18,15 @@
 
 /* ---- text ---- */
 
-static bool from_utf16(struct kl_bytes file, bool big, struct kl_buf *out)
-{
-    const size_t before = out->len;
-    uint8_t *to = NULL;
-    size_t n = 0;
-
-    if (kl_buf_grow(out, kl_utf16_decoded_max(file.len) + 1, &to) != KL_OK ||
-        !kl_utf16_decode(file, big, to, &n)) {
-        return false;
-    }
-    out->len = before + n;
-    return true;
-}
-
 bool kl_text_plain(struct kl_bytes file, struct kl_buf *room, struct kl_bytes *text)
 {
-    static const uint8_t utf8[] = {0xef, 0xbb, 0xbf};
-    bool big = file.len >= 2 && file.ptr[0] == 0xfe && file.ptr[1] == 0xff;
+    uint8_t *to = NULL;
 
-    if (file.len >= sizeof utf8 && memcmp(file.ptr, utf8, sizeof utf8) == 0) { /* not secret */
-        *text = kl_bytes_of(file.ptr + sizeof utf8, file.len - sizeof utf8);
-        return true;
+    if (kl_buf_grow(room, kl_text_room(file.len), &to) != KL_OK) {
+        return false;
     }
-    if (big || (file.len >= 2 && file.ptr[0] == 0xff && file.ptr[1] == 0xfe)) {
-        if (!from_utf16(kl_bytes_of(file.ptr + 2, file.len - 2), big, room)) {
-            return false;
-        }
-        *text = kl_buf_bytes(room);
-        return true;
-    }
-    *text = file;
-    return true;
+    text->ptr = to;
+    return kl_text_exact(file, (char *)to, &text->len);
 }
 
 /* ---- PEM and DER ---- */

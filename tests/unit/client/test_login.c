@@ -412,6 +412,7 @@ TEST(login, wrong_credentials)
                                    file = {.client_id = "a", .certificate_file = path},
                                    token = {.token_file = path};
     struct issuer i;
+    FILE *wide;
 
     start(&i);
     (void)snprintf(path, sizeof path, "%s/key.pem", test_dir());
@@ -429,6 +430,9 @@ TEST(login, wrong_credentials)
     check_wrong(&i, &file, KLUIS_CRYPTO, "the key must be RSA, or EC on P-256");
     write_text(path, "\n");
     check_wrong(&i, &token, KLUIS_IO, "is empty, or does not begin with a token");
+    wide = fopen(path, "we"); /* UTF-16 without a mark must not become the token "a". */
+    CHECK(wide != NULL && fwrite("a\0b\0", 1, 4, wide) == 4 && fclose(wide) == 0);
+    check_wrong(&i, &token, KLUIS_IO, "does not begin with a token in UTF-8");
     CHECK_EQ(kluis_login(i.client, NULL, 0, NULL), KLUIS_INVALID_ARGUMENT);
     CHECK_EQ(kluis_login(i.client, &secret, 60001, NULL), KLUIS_INVALID_ARGUMENT);
     CHECK_EQ(i.logins, 0);

@@ -119,9 +119,10 @@ TEST(files, line)
     }
     (void)snprintf(text, sizeof text, "a\nb\n");
     CHECK_STR(kl_file_line(text), "a\nb");
-    CHECK(kl_text_is_utf16(kl_bytes_of("\377\376a\0", 4)));
-    CHECK(kl_text_is_utf16(kl_bytes_of("a\0b\0", 4)));
-    CHECK(!kl_text_is_utf16(kl_bytes_str("ab")));
+    CHECK(kl_text_is_wide(kl_bytes_of("\377\376a\0", 4)));
+    CHECK(kl_text_is_wide(kl_bytes_of("a\0b\0", 4)));
+    CHECK(!kl_text_is_wide(kl_bytes_of("ab\0\0", 4)));
+    CHECK(!kl_text_is_wide(kl_bytes_str("ab")));
 }
 
 /* The guard checks the modes of both the file and its parent directories. */

@@ -118,6 +118,8 @@ TEST(shares, as_text)
     CHECK_STATUS(kl_share_parse(kl_bytes_of("\xff\xfek\0l\0", 6), &read, &why),
                  KL_INVALID_ARGUMENT);
     CHECK(strstr(why, "UTF-16") != NULL);
+    CHECK_STATUS(kl_share_parse(kl_bytes_of("k\0l\0", 4), &read, &why), KL_INVALID_ARGUMENT);
+    CHECK(strstr(why, "UTF-16") != NULL);
 }
 
 /* ---- the keyring ---- */
