@@ -21,7 +21,6 @@ struct kl_text_mark kl_text_mark(struct kl_bytes file);
 /* Returns true if the file cannot be read as UTF-8 text, because it has a mark of UTF-16, or NUL
  * bytes other than padding at its end. */
 bool kl_text_is_wide(struct kl_bytes file);
-#define kl_text_is_utf16 kl_text_is_wide
 
 /* Converts text between two encodings of iconv(). *len is the room in `out`, and becomes the length
  * of the result. Returns false if the text is invalid; `out` then holds the text before the fault. */
