@@ -120,6 +120,23 @@ char *kl_text_unquote(char *text)
     return text + 1;
 }
 
+char *kl_text_setting(char *text)
+{
+    char *value = text + strspn(text, " \t");
+    char *end = *value == '"' || *value == '\'' ? strchr(value + 1, *value) : NULL;
+
+    for (end = end == NULL ? value : end; *end != '\0'; end++) {
+        if (*end == '#' && end != text && strchr(" \t", end[-1]) != NULL) {
+            break;
+        }
+    }
+    while (end != value && strchr(" \t", end[-1]) != NULL) {
+        end--;
+    }
+    *end = '\0';
+    return kl_text_unquote(value);
+}
+
 /* ---------------------------------------------------------------- PEM */
 
 /* Reduces a PEM text to plain lines, in place, and returns them in a BIO. PEM is ASCII, so dropping

@@ -44,6 +44,9 @@ bool kl_text_decode(struct kl_bytes file, char *out);
 /* Shortens a string by the pair of single or double quotes around it, if there is one. Returns its
  * new start. */
 char *kl_text_unquote(char *text);
+/* Shortens the text after the = of a profile's line to its value, and returns the start of that.
+ * Blanks and quotes around the value are dropped. Outside quotes, a # after a blank is a comment. */
+char *kl_text_setting(char *text);
 /* Appends the text as one word for a POSIX shell, in single quotes if it needs them. */
 KL_MUST_USE enum kl_status kl_text_put_shell_word(struct kl_buf *out, const char *text);
 

@@ -2,10 +2,11 @@
  * Finds the cluster's address and the caller's credentials: first in the environment, then in the
  * profile, then in the session that `kluis login` saved.
  *
- * A profile consists of KEY = VALUE lines, and a line that starts with # is a comment. Blanks
- * around keys and values, and quotes around a value, are ignored. The keys are endpoint (as in
- * KLUIS_ENDPOINT), ca_file, token_file, output and vault. A session file has the same syntax with
- * the keys endpoint, name, expires and token. Its token is sent only to its own endpoints.
+ * A profile consists of KEY = VALUE lines. A # at the start of a line, or after a blank outside
+ * quotes, starts a comment. Blanks around keys and values, and quotes around a value, are ignored.
+ * The keys are endpoint (as in KLUIS_ENDPOINT), ca_file, token_file, output and vault. A session
+ * file has such lines with the keys endpoint, name, expires and token. Its token is sent only to its
+ * own endpoints.
  *
  * The env file of a cluster sets KLUIS_TOKEN_FILE, which scripts and earlier releases read, and
  * sets KLUIS_TOKEN_FALLBACK to the same text. While both are equal, the token file yields to a
@@ -227,7 +228,7 @@ static enum kl_status profile_line(const struct source *from, const char *path, 
     line = trim(line);
     for (size_t i = 0; i < KEYS_N; i++) {
         if (strcmp(line, keys[i]) == 0) {
-            f->said[i] = kl_text_unquote(trim(eq + 1));
+            f->said[i] = kl_text_setting(eq + 1);
             return has_quote(f->said[i]) ||
                            (i == KEY_ENDPOINT && strpbrk(f->said[i], "\"'") != NULL)
                        ? complain(from, KL_INVALID_ARGUMENT,

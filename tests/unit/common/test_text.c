@@ -71,6 +71,25 @@ TEST(text, a_long_text_is_converted_whole)
     CHECK(kl_bytes_eq(kl_bytes_of(back, back_len), kl_bytes_of(text, sizeof text)));
 }
 
+TEST(text, a_comment_may_follow_a_setting)
+{
+    static const char *const cases[][2] = {{" a:1  # it's ours", "a:1"},
+                                           {" # none", ""},
+                                           {"#a", "#a"},
+                                           {" a#b c\t#d", "a#b c"},
+                                           {" 'a #b' # 'c'", "a #b"},
+                                           {"\"a\"b\" ", "a\"b"},
+                                           {" \"a #b", "\"a"},
+                                           {"", ""}};
+
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        char text[FILE_MAX];
+
+        (void)snprintf(text, sizeof text, "%s", cases[i][0]);
+        CHECK_STR(kl_text_setting(text), cases[i][1]);
+    }
+}
+
 /* OpenSSL ignores blanks and carriage returns before a line feed, but refuses an empty line. */
 TEST(text, a_pem_line_has_one_end)
 {
