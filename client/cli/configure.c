@@ -98,16 +98,11 @@ static size_t read_line(struct kl_cli *cli, const char *line, const char **value
     const bool marked = kl_cli_skip(&key, MARK);
     const size_t key_len = strcspn(key, BLANKS "=\n");
     const char *p = key + key_len + strspn(key + key_len, BLANKS);
-    size_t n;
 
     if (!kl_cli_skip(&p, "=") || (marked && key_of(key, key_len) != VAULT)) {
         return KEYS_N;
     }
-    p += strspn(p, BLANKS);
-    for (n = strcspn(p, "\n"); n != 0 && strchr(BLANKS, p[n - 1]) != NULL;) {
-        n--;
-    }
-    *value = kl_text_unquote(kl_cli_copy_text(cli, p, n));
+    *value = kl_text_setting(kl_cli_copy_text(cli, p, strcspn(p, "\n")));
     return key_of(key, key_len);
 }
 
@@ -116,8 +111,12 @@ static void add_wanted(struct kl_cli *cli, size_t k, const char *value, const ch
                        struct kl_buf *out)
 {
     if (value != NULL && value[0] != '\0' && now[k] == NULL) {
-        const char *line =
-            kl_cli_format(cli, "%s%s = %s\n", k == VAULT ? MARK : "", keys[k], value);
+        /* Without quotes, a # after a blank would start a comment. */
+        const char *quote = value[0] != '#' && strstr(value, " #") == NULL ? ""
+                            : strchr(value, '"') == NULL                   ? "\""
+                                                                           : "'";
+        const char *line = kl_cli_format(cli, "%s%s = %s%s%s\n", k == VAULT ? MARK : "", keys[k],
+                                         quote, value, quote);
 
         kl_cli_add(out, line, strlen(line));
         now[k] = value;

@@ -177,7 +177,7 @@ for saved in marked cr wide big; do (
     export XDG_CONFIG_HOME=$dir/saved KLUIS_PROFILE=saved.profile
     $saved <"$token" >saved.token
     { cat crt; $saved <"$KLUIS_CA_FILE"; } >saved.ca
-    printf '# mine\nendpoint = "%s"\nca_file = '\''saved.ca'\''\n' "$KLUIS_ENDPOINT" | $saved >saved.profile
+    printf '# mine\nendpoint = %s  # ours\nca_file = '\''saved.ca'\'' # "CA"\n' "$KLUIS_ENDPOINT" | $saved >saved.profile
     unset KLUIS_ENDPOINT KLUIS_CA_FILE
     is token kluis whoami --token-file saved.token --query kind
     is saved.ca kluis configure --list-defaults --query "[?name=='ca_file'].value"
