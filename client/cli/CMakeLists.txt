@@ -29,7 +29,7 @@ kluis_library(kl_cli
   agent/certificate.c agent/exec.c agent/family.c agent/pid_file.c agent/template.c bulk/member.c bulk/spellings.c
   bulk/dotenv.c bulk/folder.c bulk/items.c bulk/naming.c bulk/secret_file.c bulk/template.c
   bulk/transfer.c bulk/variables.c
-  bulk/foreign.c bulk/records.c bulk/yaml.c
+  bulk/foreign.c bulk/properties.c bulk/records.c bulk/yaml.c
   cluster/audit.c cluster/audit_search.c cluster/check.c
   cluster/cluster.c cluster/health_summary.c cluster/member_view.c cluster/members.c
   cluster/copies.c cluster/move.c cluster/region.c cluster/seal.c cluster/status.c cluster/waiting.c

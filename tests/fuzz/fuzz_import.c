@@ -72,7 +72,8 @@ static void import(struct kl_cli *cli, struct kl_bytes file, const char *format)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    static const char *const formats[] = {"json", "kluis", "vault", "kubernetes", "dotnet"};
+    static const char *const formats[] = {"json",   "kluis", "vault",     "kubernetes",
+                                          "dotnet", "yaml",  "properties"};
     const struct kl_cli_world world = {.err = kl_cli_must(fopen("/dev/null", "we"))};
     struct kl_cli cli = {.world = &world};
     const struct kl_bytes pem = kl_cli_saved_pem(&cli, kl_bytes_of(data, size));

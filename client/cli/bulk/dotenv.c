@@ -1,6 +1,6 @@
 /*
  * Reads and writes .env files. The format has no standard, so this parser accepts the syntax that
- * common parsers agree on. Ambiguous input causes an error or a warning.
+ * common parsers agree on. Ambiguous input is refused.
  *
  *   # a comment
  *   [export] KEY = bare     ends at the line end, or at a # after a space; spaces are trimmed
@@ -13,8 +13,10 @@
  */
 #include "client/cli/bulk/items.h"
 #include "client/cli/util/util.h"
+#include "common/text.h"
 
-#define BLANKS " \t"
+#define BLANKS   " \t"
+#define CAPITALS "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
 
 /* A backslash followed by escapes[i] stands for the character escaped[i]. */
 static const char escapes[] = "nrt\\\"$`";
@@ -24,37 +26,39 @@ struct reader {
     const char *p;
     size_t line;
     struct kl_buf value;
-    const char *doubt; /* a warning that other parsers read the value differently, or NULL */
+    const char
+        *tight; /* The text after the =, or NULL if a blank precedes it, as no shell allows. */
+    bool exported;
+    bool dotted; /* The name has a dot, as in Java's properties, and no --format is given. */
 };
 
-/* Sets r->doubt if other parsers would interpret the unescaped character at r->p. `quote` is the
- * enclosing quote, or 0 for an unquoted value. */
-static void note_doubt(struct reader *r, char quote)
+/* Returns an error message if other parsers would interpret the unescaped character at `p`, or else
+ * NULL. `quote` is the enclosing double quote, or 0 for an unquoted value. */
+static const char *doubt_at(const char *p, char quote)
 {
-    const char c = r->p[0], next = r->p[1];
-    /* In an unquoted value, shells and Java properties drop every backslash. Within double quotes,
-     * some parsers drop it before punctuation and support more escape sequences. */
-    const bool theirs = quote == '\''  ? next == '\\'
-                        : quote == '"' ? strchr(KL_CLI_ALPHANUMERIC, next) == NULL ||
-                                             strchr("abfvuUx0", next) != NULL
-                                       : true;
+    const char c = p[0], next = p[1];
 
     if (next == '\0' || next == quote) {
-        return;
+        return NULL;
     }
-    if (quote != '\'' &&
-        (c == '`' || (c == '$' && strchr(KL_CLI_ALPHANUMERIC "_{($'", next) != NULL))) {
-        r->doubt = "$ and ` are stored literally, not expanded";
-    } else if (c == '\\' && theirs) {
-        r->doubt = "a backslash is kept that other parsers treat as an escape; check the value, "
-                   "and import it from JSON if it should be decoded";
+    if (c == '`' || (c == '$' && strchr(KL_CLI_ALPHANUMERIC "_{($'", next) != NULL)) {
+        return "$ and ` are not expanded; write the value out, or put it between '...' to store "
+               "this text";
     }
+    /* In an unquoted value, shells and Java properties drop every backslash. Within double quotes,
+     * some parsers drop it before punctuation and support more escape sequences. */
+    return c == '\\' && (quote == 0 || strchr(KL_CLI_ALPHANUMERIC, next) == NULL ||
+                         strchr("abfvuUx0", next) != NULL)
+               ? "some parsers keep a backslash of this value, and others take it for an escape; "
+                 "put the value between '...' to keep it, or write the character itself"
+               : NULL;
 }
 
 /* Parses a quoted value into r->value. Returns an error message, or NULL on success. */
 static const char *read_quoted(struct reader *r)
 {
     const char quote = *r->p++;
+    const char *doubt = NULL;
     bool control = false, unknown_escape = false;
 
     for (; *r->p != quote; r->p++) {
@@ -64,8 +68,8 @@ static const char *read_quoted(struct reader *r)
             return "the quote that begins its value is never closed";
         }
         r->line += *c == '\n';
-        if (quote != '"' || *c != '\\' || strchr(escapes, c[1]) == NULL) {
-            note_doubt(r, quote);
+        if (doubt == NULL && quote == '"' && (*c != '\\' || strchr(escapes, c[1]) == NULL)) {
+            doubt = doubt_at(c, quote);
         }
         if (quote == '"' && *c == '\\' && c[1] != '\0') {
             const char *known = strchr(escapes, c[1]);
@@ -81,14 +85,14 @@ static const char *read_quoted(struct reader *r)
     }
     r->p += 1 + strspn(r->p + 1, BLANKS);
     if (strchr(r->p[-1] == quote ? "\n" : "#\n", *r->p) == NULL) {
-        return "text follows the closing quote; add the missing quote, or write a quote inside "
-               "\"...\" as \\\"";
+        return "text follows the closing quote; put each variable on its own line, add the missing "
+               "quote, or write a quote inside \"...\" as \\\"";
     }
     return control && unknown_escape
                ? "only some of the backslashes in the value are valid escapes, "
                  "as in a Windows path; put the value between '...' to keep "
                  "them all, or remove those that are not escapes"
-               : NULL;
+               : doubt;
 }
 
 /* Returns true if an unquoted value looks like base64 that was wrapped at 64 or 76 columns. The
@@ -106,14 +110,43 @@ static bool is_wrapped(const char *value)
     n = strspn(rest, KL_CLI_ALPHANUMERIC "+/");
     padding = strspn(rest + n, "=");
     return (n + padding) % 4 == 0 && strchr("\n", rest[n + padding]) != NULL &&
-           (padding == 2 || (padding == 1 && strspn(rest, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") < n));
+           (padding == 2 || (padding == 1 && strspn(rest, CAPITALS) < n));
+}
+
+/* Returns true if the text begins with NAME=, and is not the padded end of base64. */
+static bool is_assignment(const char *p)
+{
+    const size_t n = strspn(p, KL_CLI_ALPHANUMERIC "_");
+
+    return n != 0 && p[n] == '=' &&
+           (strchr("=\n" BLANKS, p[n + 1]) == NULL || strspn(p, CAPITALS "0123456789_") == n);
+}
+
+/* Returns true if a shell would end the unquoted value before `end`. Without "export", this counts
+ * only if an assignment follows a blank, and not in a connection string such as "A=a;User Id=b". */
+static bool has_more(const struct reader *r, const char *value, const char *end)
+{
+    bool pair = false, equals = false, connection = false;
+
+    /* In "A= B=2", the value is empty. */
+    for (const char *p = r->tight != NULL && value != end ? r->tight : value; p < end; p++) {
+        const bool blank = strchr(BLANKS, *p) != NULL;
+
+        if (r->exported && r->tight != NULL && (blank || *p == ';')) {
+            return true;
+        }
+        equals |= *p == '=';
+        connection |= equals && *p == ';';
+        pair |= blank && is_assignment(p + 1);
+    }
+    return pair && !connection;
 }
 
 static const char *read_bare(struct reader *r)
 {
     static const char *const curly[] = {"\xe2\x80\x98", "\xe2\x80\x9c", "\xe2\x80\x9d",
                                         "\xe2\x80\x9e"};
-    const char *from = r->p;
+    const char *from = r->p, *doubt = NULL;
     size_t n = 0;
 
     for (size_t i = 0; i < sizeof curly / sizeof curly[0]; i++) {
@@ -128,7 +161,15 @@ static const char *read_bare(struct reader *r)
     for (; strchr("\n", *r->p) == NULL && (*r->p != '#' || strchr(BLANKS, r->p[-1]) == NULL);
          r->p++) {
         n = strchr(BLANKS, *r->p) == NULL ? (size_t)(r->p - from) + 1 : n;
-        note_doubt(r, 0);
+        doubt = doubt == NULL ? doubt_at(r->p, 0) : doubt;
+    }
+    if (has_more(r, from, from + n)) {
+        return "a shell would end the value at a blank or semicolon; put each variable on its own "
+               "line, or the whole value between quotes";
+    }
+    if (r->dotted && *r->p == '#') {
+        return "the # starts a comment in a .env file, but is part of the value in Java's "
+               "properties; give --format env or --format properties";
     }
     if (n >= 2 &&
         (memcmp(from, KL_CLI_NBSP, 2) == 0 || memcmp(from + n - 2, KL_CLI_NBSP, 2) == 0)) {
@@ -136,7 +177,7 @@ static const char *read_bare(struct reader *r)
                "between quotes";
     }
     kl_cli_add(&r->value, from, n);
-    return NULL;
+    return doubt;
 }
 
 /* Returns the likely reason why a line is not KEY=VALUE. The line itself is never printed, because
@@ -165,7 +206,7 @@ static int read_pair(struct kl_cli *cli, const char *path, struct reader *r,
 {
     struct kl_cli_item item = {.place = kl_cli_format(cli, "%s:%zu", path, r->line)};
     const char *key = r->p;
-    const char *wrong;
+    const char *line = r->p, *wrong;
     size_t n;
 
     if (kl_cli_skip(&key, "export ") || kl_cli_skip(&key, "export\t")) {
@@ -183,15 +224,14 @@ static int read_pair(struct kl_cli *cli, const char *path, struct reader *r,
     }
     item.spelling = kl_cli_copy_text(cli, key, n);
     item.key = kl_cli_sections_joined(cli, item.spelling);
+    r->tight = key[n] == '=' ? r->p : NULL;
+    r->exported = key != line;
     r->p += strspn(r->p, BLANKS);
-    r->doubt = NULL;
+    r->dotted = strchr(item.key, '.') != NULL && !cli->args.given[KL_OPT_FORM];
     kl_buf_clear(&r->value);
     wrong = *r->p == '"' || *r->p == '\'' ? read_quoted(r) : read_bare(r);
     if (wrong != NULL) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s: %s: %s", item.place, item.key, wrong);
-    }
-    if (r->doubt != NULL) {
-        (void)kl_cli_complain(cli, KL_CLI_OK, "%s: %s: %s", item.place, item.key, r->doubt);
     }
     item.value = kl_bytes_str(
         r->value.len == 0 ? "" : kl_cli_copy_text(cli, (const char *)r->value.ptr, r->value.len));
@@ -206,7 +246,7 @@ int kl_cli_dotenv_read(struct kl_cli *cli, const char *path, const char *text,
 
     for (; *r.p != '\0' && code == KL_CLI_OK; r.line++) {
         /* Concatenated files may have a byte order mark on any line. */
-        (void)kl_cli_skip(&r.p, "\xef\xbb\xbf");
+        (void)kl_cli_skip(&r.p, KL_BYTE_ORDER_MARK);
         r.p += strspn(r.p, BLANKS);
         if (strchr("#\n", *r.p) == NULL) {
             code = read_pair(cli, path, &r, items);

@@ -51,5 +51,12 @@ int kl_cli_dotnet_read(struct kl_cli *cli, const char *path, json_t *all,
 /* Sets *out to a new array with the documents of a YAML file. Every scalar but null becomes a
  * string. */
 int kl_cli_yaml_load(struct kl_cli *cli, const char *path, const char *text, json_t **out);
+/* Reads a flat file of NAME: value. A value is its text, whatever type YAML would give it. */
+int kl_cli_yaml_read(struct kl_cli *cli, const char *path, const char *text,
+                     struct kl_cli_items *items);
+
+/* ---- properties.c ---- */
+int kl_cli_properties_read(struct kl_cli *cli, const char *path, const char *text,
+                           struct kl_cli_items *items);
 
 #endif

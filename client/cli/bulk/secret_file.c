@@ -3,7 +3,8 @@
  * one member for each secret, or one of the formats of formats.h.
  *
  * Without --format, a valid .env file and a JSON object of plain values always have that meaning.
- * The other formats are recognised only in files that are neither.
+ * The other formats are recognised only in files that are neither, except that Java's properties
+ * are recognised by the file's name.
  */
 #include "client/cli/bulk/formats.h"
 #include "client/cli/objects/objects.h"
@@ -135,7 +136,7 @@ static int read_members(struct kl_cli *cli, const char *path, json_t *all,
 
 /* ---------------------------------------------------------------- choosing the format */
 
-enum format { GUESS, ENV, MEMBERS, RECORDS, VAULT, KUBERNETES, DOTNET };
+enum format { GUESS, ENV, MEMBERS, RECORDS, VAULT, KUBERNETES, DOTNET, YAML, PROPERTIES };
 
 static enum format format_given(const struct kl_cli *cli)
 {
@@ -144,7 +145,7 @@ static enum format format_given(const struct kl_cli *cli)
         enum format format;
     } words[] = {{"env", ENV},       {"json", MEMBERS}, {"kluis", RECORDS},
                  {"azure", RECORDS}, {"vault", VAULT},  {"kubernetes", KUBERNETES},
-                 {"dotnet", DOTNET}};
+                 {"dotnet", DOTNET}, {"yaml", YAML},    {"properties", PROPERTIES}};
 
     for (size_t i = 0; cli->args.given[KL_OPT_FORM] && i < sizeof words / sizeof words[0]; i++) {
         if (strcasecmp(cli->args.text[KL_OPT_FORM], words[i].word) == 0) {
@@ -171,8 +172,8 @@ static bool is_json(const char *text)
     return text[strspn(text, " \t\n[")] == '{';
 }
 
-/* Returns true if the first line after the comments is YAML that no .env file can contain, and the
- * file's name or a "kind" confirms the format. */
+/* Returns true if the first line after the comments is YAML that no .env file can contain, or is
+ * neither KEY=VALUE nor JSON in a file whose name says YAML. */
 static bool is_yaml(const char *path, const char *text)
 {
     const char *p = text + strspn(text, " \t\n");
@@ -182,14 +183,30 @@ static bool is_yaml(const char *path, const char *text)
         p += strcspn(p, "\n");
         p += strspn(p, " \t\n");
     }
-    n = strspn(p, KL_CLI_ALPHANUMERIC "_.-\"'");
-    if (!(n != 0 && p[n] == ':' && strchr(" \n", p[n + 1]) != NULL) &&
-        strncmp(p, "---\n", 4) != 0 && strncmp(p, "--- #", 5) != 0 &&
-        strncmp(p, "--- \n", 5) != 0 && strncmp(p, "%YAML", 5) != 0) {
-        return false;
+    if ((has_extension(path, "yaml") || has_extension(path, "yml")) && !is_json(text) &&
+        p[strcspn(p, "=\n")] != '=') {
+        return true;
     }
-    return strstr(text, "kind:") != NULL || has_extension(path, "yaml") ||
-           has_extension(path, "yml");
+    n = strspn(p, KL_CLI_ALPHANUMERIC "_.-\"'");
+    n += strspn(p + n, " \t");
+    return (n != 0 && p[n] == ':' && strchr(" \t\n", p[n + 1]) != NULL) ||
+           strncmp(p, "---\n", 4) == 0 || strncmp(p, "--- #", 5) == 0 ||
+           strncmp(p, "--- \n", 5) == 0 || strncmp(p, "%YAML", 5) == 0;
+}
+
+/* Returns the format of a list of YAML documents. A flat file may have the name "kind" too. */
+static enum format format_of_yaml(const json_t *all)
+{
+    for (size_t i = 0; i < json_array_size(all); i++) {
+        const json_t *one = json_array_get(all, i);
+        const char *kind = kl_cli_get_text(one, "kind");
+
+        if (kl_cli_is_kubernetes(one) || strcmp(kind, "Secret") == 0 || strcmp(kind, "List") == 0 ||
+            strcmp(kind, "SecretList") == 0) {
+            return KUBERNETES;
+        }
+    }
+    return YAML;
 }
 
 /* Returns the format of a JSON document, or GUESS if it could have several. */
@@ -294,10 +311,11 @@ static int report_guess(struct kl_cli *cli, const char *path, const json_t *all,
 {
     static const struct {
         const char *what, *word;
-    } guesses[] = {[RECORDS] = {"secrets with their metadata", "azure"},
-                   [VAULT] = {"the output of vault kv get", "vault"},
-                   [KUBERNETES] = {"Kubernetes Secrets", "kubernetes"},
-                   [DOTNET] = {".NET settings, with one secret for each value in it", "dotnet"}};
+    } guesses[PROPERTIES + 1] = {
+        [RECORDS] = {"secrets with their metadata", "azure"},
+        [VAULT] = {"the output of vault kv get", "vault"},
+        [KUBERNETES] = {"Kubernetes Secrets", "kubernetes"},
+        [DOTNET] = {".NET settings, with one secret for each value in it", "dotnet"}};
 
     if (cli->args.given[KL_OPT_FORM] || guesses[format].what == NULL) {
         return KL_CLI_OK;
@@ -311,11 +329,16 @@ static int report_guess(struct kl_cli *cli, const char *path, const json_t *all,
                            path, guesses[format].what, guesses[format].word);
 }
 
-static int read_document(struct kl_cli *cli, const char *path, json_t *all, enum format format,
-                         struct kl_cli_items *items)
+static int read_document(struct kl_cli *cli, const char *path, const char *text, json_t *all,
+                         enum format format, struct kl_cli_items *items)
 {
-    if (json_object_get(json_object_get(all, "sops"), "mac") != NULL) {
+    const json_t *first = format == YAML ? json_array_get(all, 0) : all;
+
+    if (json_object_get(json_object_get(first, "sops"), "mac") != NULL) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT, KL_CLI_SOPS_MESSAGE, path);
+    }
+    if (format == YAML) {
+        return kl_cli_yaml_read(cli, path, text, items);
     }
     if (format == GUESS) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
@@ -361,9 +384,14 @@ int kl_cli_form_read(struct kl_cli *cli, const char *path, struct kl_bytes file,
     if (code != KL_CLI_OK) {
         return code;
     }
-    if (format == KUBERNETES ? !is_json(text) : format == GUESS && is_yaml(path, text)) {
-        format = KUBERNETES;
+    if (format == PROPERTIES || (format == GUESS && has_extension(path, "properties"))) {
+        *form = KL_FORM_ENV;
+        return kl_cli_properties_read(cli, path, text, items);
+    }
+    if (format == YAML || (format == KUBERNETES && !is_json(text)) ||
+        (format == GUESS && is_yaml(path, text))) {
         code = kl_cli_yaml_load(cli, path, text, &all);
+        format = format == GUESS ? format_of_yaml(all) : format;
     } else if (format == ENV ||
                (format == GUESS && !is_json(text) && !has_extension(path, "json"))) {
         *form = KL_FORM_ENV;
@@ -375,7 +403,7 @@ int kl_cli_form_read(struct kl_cli *cli, const char *path, struct kl_bytes file,
     kl_wipe(&error, sizeof error);
     *form = format == RECORDS ? KL_FORM_RECORDS : KL_FORM_JSON;
     code = code == KL_CLI_OK ? report_guess(cli, path, all, format) : code;
-    code = code == KL_CLI_OK ? read_document(cli, path, all, format, items) : code;
+    code = code == KL_CLI_OK ? read_document(cli, path, text, all, format, items) : code;
     json_decref(all);
     return code;
 }

@@ -240,10 +240,18 @@ static int write_out(struct kl_cli *cli, struct kl_cli_items *items, enum kl_cli
     return code;
 }
 
-static int check_export_format(struct kl_cli *cli)
+static int check_export_format(struct kl_cli *cli, const char *file)
 {
     const char *word = cli->args.text[KL_OPT_FORM];
+    const char *dot = file == NULL ? NULL : strrchr(file, '.');
 
+    if (word == NULL && dot != NULL &&
+        kl_cli_is_choice(".properties .yaml .yml", kl_cli_folded(cli, dot))) {
+        return kl_cli_complain(cli, KL_CLI_USAGE,
+                               "%s would be a .env file, which a reader of %s files misreads; give "
+                               "--format env or json, or write the file with kluis template",
+                               file, dot);
+    }
     return word == NULL || strcasecmp(word, "env") == 0 || strcasecmp(word, "json") == 0 ||
                    strcasecmp(word, "kluis") == 0
                ? KL_CLI_OK
@@ -261,7 +269,7 @@ int kl_cli_secret_export(struct kl_cli *cli)
     struct kl_cli_items items = {0};
     int code = check_place(cli);
 
-    code = code == KL_CLI_OK ? check_export_format(cli) : code;
+    code = code == KL_CLI_OK ? check_export_format(cli, file) : code;
     if (code == KL_CLI_OK) {
         code = file == NULL ? kl_cli_folder_may_write(cli, cli->args.text[KL_OPT_DIRECTORY])
                             : kl_cli_may_write(cli, file, cli->args.given[KL_OPT_FORCE]);

@@ -1,6 +1,7 @@
 /*
  * Converts YAML to JSON values with the event parser of libyaml. Aliases are refused, because they
- * let a small file expand without limit, and so are tags, which would change a value's meaning.
+ * let a small file expand without limit, and so are tags and anchors, which would take a part of a
+ * value. A flat file, NAME: value, is read with the same events.
  */
 #include "client/cli/bulk/formats.h"
 #include "client/cli/util/util.h"
@@ -12,7 +13,10 @@ struct builder {
     /* The collections that are not closed yet. open[0] is the list of documents and owns them. */
     json_t *open[KL_CLI_NESTING_MAX + 1];
     size_t depth;
-    json_t *key; /* The key whose value comes next, or NULL; owned. */
+    json_t *key;    /* The key whose value comes next, or NULL; owned. */
+    json_t *lines;  /* For a flat file, receives the line of each name; otherwise NULL. */
+    const char *at; /* The character with the number at_index in the text. */
+    size_t at_index;
 };
 
 static bool is_null(const yaml_event_t *event)
@@ -41,20 +45,45 @@ static void attach(struct builder *b, json_t *value)
     }
 }
 
+/* Returns true if a # with text right behind it follows the event, as in the password "abc #1". */
+static bool is_cut_short(struct builder *b, const yaml_event_t *event)
+{
+    const char *p;
+
+    for (; b->at_index < event->end_mark.index && *b->at != '\0'; b->at_index++) {
+        do {
+            b->at++;
+        } while (((uint8_t)*b->at & 0xc0) == 0x80); /* libyaml counts characters, not bytes. */
+    }
+    p = b->at + strspn(b->at, " \t");
+    return p[0] == '#' && strchr(" \t\n", p[1]) == NULL;
+}
+
 static const char *take_scalar(struct builder *b, const yaml_event_t *event)
 {
     const char *text = (const char *)event->data.scalar.value;
     const char *tag = (const char *)event->data.scalar.tag;
     const size_t n = event->data.scalar.length;
+    const bool flat = b->lines != NULL && b->depth != 0;
 
+    if (event->data.scalar.anchor != NULL) {
+        return "a value begins with &, which makes it an anchor; put the value between quotes";
+    }
     if (tag != NULL && strcmp(tag, YAML_STR_TAG) != 0) {
         return "a value begins with !, which makes it a tag; put the value between quotes";
     }
     if (!kl_cli_utf8((const uint8_t *)text, n)) {
         return "an escape sequence does not stand for a character";
     }
+    if (flat && event->data.scalar.style == YAML_PLAIN_SCALAR_STYLE && is_cut_short(b, event)) {
+        return "the # may be part of the value; put the value between quotes, or a blank after "
+               "the # of a comment";
+    }
+    if (b->lines != NULL && !flat && !is_null(event)) {
+        return "expected NAME: value, with a blank after the colon";
+    }
     if (!wants_key(b)) {
-        attach(b, is_null(event) ? json_null() : json_stringn(text, n));
+        attach(b, !flat && is_null(event) ? json_null() : json_stringn(text, n));
         return NULL;
     }
     if (strlen(text) != n) {
@@ -62,6 +91,9 @@ static const char *take_scalar(struct builder *b, const yaml_event_t *event)
     }
     if (json_object_get(b->open[b->depth], text) != NULL) {
         return "this name appears twice; keep one of them";
+    }
+    if (flat) {
+        kl_cli_append(b->lines, kl_cli_integer(event->start_mark.line + 1));
     }
     b->key = kl_cli_must(json_string(text));
     return NULL;
@@ -73,6 +105,10 @@ static const char *open_collection(struct builder *b, bool mapping)
 
     if (wants_key(b)) {
         return "a name must be text; if this is a template, render it first";
+    }
+    if (b->lines != NULL && (b->depth != 0 || !mapping)) {
+        return "expected NAME: value, without lists or nesting; put a value that begins with [ or "
+               "{ between quotes, or store the whole file with kluis secret set --file";
     }
     if (b->depth == KL_CLI_NESTING_MAX) {
         return "the YAML is nested more than 64 levels deep";
@@ -105,16 +141,9 @@ static const char *take_event(struct builder *b, const yaml_event_t *event)
     return NULL;
 }
 
-/* Returns true for a value such as &abc, which YAML reads as an anchor on an empty value. */
-static bool is_bare_anchor(const yaml_event_t *event)
+static int load(struct kl_cli *cli, const char *path, const char *text, json_t *lines, json_t **out)
 {
-    return event->type == YAML_SCALAR_EVENT && event->data.scalar.anchor != NULL &&
-           event->data.scalar.length == 0;
-}
-
-int kl_cli_yaml_load(struct kl_cli *cli, const char *path, const char *text, json_t **out)
-{
-    struct builder b = {.open = {kl_cli_must(json_array())}};
+    struct builder b = {.open = {kl_cli_must(json_array())}, .lines = lines, .at = text};
     yaml_parser_t parser;
     const char *wrong = NULL;
     size_t line = 0;
@@ -138,10 +167,7 @@ int kl_cli_yaml_load(struct kl_cli *cli, const char *path, const char *text, jso
         }
         line = event.start_mark.line;
         ended = event.type == YAML_STREAM_END_EVENT;
-        wrong =
-            is_bare_anchor(&event)
-                ? "a value begins with &, which makes it an anchor; put the value between quotes"
-                : take_event(&b, &event);
+        wrong = take_event(&b, &event);
         yaml_event_delete(&event);
     }
     kl_wipe(parser.raw_buffer.start, (size_t)(parser.raw_buffer.end - parser.raw_buffer.start));
@@ -154,4 +180,32 @@ int kl_cli_yaml_load(struct kl_cli *cli, const char *path, const char *text, jso
     }
     *out = b.open[0];
     return KL_CLI_OK;
+}
+
+int kl_cli_yaml_load(struct kl_cli *cli, const char *path, const char *text, json_t **out)
+{
+    return load(cli, path, text, NULL, out);
+}
+
+int kl_cli_yaml_read(struct kl_cli *cli, const char *path, const char *text,
+                     struct kl_cli_items *items)
+{
+    json_t *lines = kl_cli_must(json_array()), *all = NULL;
+    size_t nth = 0;
+    int code = load(cli, path, text, lines, &all);
+
+    for (size_t i = 0; i < json_array_size(all); i++) {
+        json_t *pairs = json_array_get(all, i);
+
+        for (void *at = json_object_iter(pairs); at != NULL && code == KL_CLI_OK;
+             at = json_object_iter_next(pairs, at)) {
+            const long long line = json_integer_value(json_array_get(lines, nth++));
+
+            code = kl_cli_member_add(cli, kl_cli_format(cli, "%s:%lld", path, line),
+                                     json_object_iter_key(at), json_object_iter_value(at), items);
+        }
+    }
+    json_decref(lines);
+    json_decref(all);
+    return code;
 }

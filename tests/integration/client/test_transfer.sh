@@ -178,3 +178,13 @@ is '' said --format kubernetes <<<$'kind: Secret\ntype: Opaque\nmetadata: {name:
 is '' said <<<'{"n1": "x"}'
 refused 0 'the values under metadata are ignored' \
     kluis secret import -f - --dry-run <<<$'kind: Secret\nstringData: {n1: x}\nmetadata: {stringData: {n2: x}}'
+
+# A file's name says that it holds Java's properties. Export does not write a .env file under such a name.
+echo 'java.pass = abc #1' >app.properties
+kluis secret import -f app.properties -o none
+is 'abc #1' value java-pass
+printf '%s\n' 'VERSION: 1.10' 'DEBUG: no' >app.yml
+kluis secret import -f app.yml --prefix y- -o none
+is $'DEBUG=no\nVERSION=1.10' kluis secret export --prefix y- -f -
+refused 2 'would be a .env file' kluis secret export --prefix y- -f y.properties
+refused 7 'standard input:1: Y_A: a shell would end' kluis secret import -f - <<<'export Y_A=1 Y_B=2'

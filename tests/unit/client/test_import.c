@@ -155,6 +155,60 @@ TEST(import, dotnet)
     check_accepted(cases, COUNT(cases));
 }
 
+TEST(import, flat_yaml_keeps_the_text)
+{
+    static const struct import_case cases[] = {
+        {NULL, "a: 1.10\nb: no\nc: ~\nd: 010\ne: null\nf:\ng: 1e3 # why\nh: 2040-01-01",
+         "<a=1.10;b=no;c=~;d=010;e=null;f=;g=1e3;h=2040-01-01;>"},
+        {NULL, "# why\n---\nA_B : 'x #1\\t'\nno: a#b=${c}\n---\n---\nc: |\n  1\n  #2\n",
+         "<A-B=x #1\t;no=a#b=${c};c=1\n#2\n;>"},
+        {NULL, "kind: fruit\nname: x", "<kind=fruit;name=x;>"},
+        {"yaml", "{kind: Secret, a: 1.10}", "<kind=Secret;a=1.10;>"},
+    };
+    static const struct import_case refused[] = {
+        {NULL, "a: 1\nb:\n  c: hunter", "f:3: expected NAME: value, without lists or nesting"},
+        {NULL, "a: [hunter]", "f:1: expected NAME: value"},
+        {NULL, "a: 1\n---\nb:hunter", "f:3: expected NAME: value, with a blank"},
+        {NULL, "a: \xc3\xa9\xe2\x82\xac\nb: hunter #1", "f:2: the # may be part of the value"},
+        {NULL, "a: #hunter\nb: 1", "f:1: the # may be part of the value"},
+        {NULL, "a: &hunter 2", "f:1: a value begins with &"},
+        {NULL, "a: !!int 1", "f:1: a value begins with !"},
+        {NULL, "a: hunter\na: 2", "f:2: this name appears twice"},
+        {NULL, "a: hunter\n---\n\nA: 2", "f:4: A would be the same secret as a at f:1"},
+        {NULL, "a: hunter\nsops: {mac: x}", "f is encrypted by sops"},
+    };
+
+    check_accepted(cases, COUNT(cases));
+    for (size_t i = 0; i < COUNT(refused); i++) {
+        check_import(&refused[i], KL_CLI_BAD_INPUT, false);
+    }
+}
+
+TEST(import, properties_as_java_reads_them)
+{
+    static const struct import_case cases[] = {
+        {"properties", "# why \\\n! why\n a.b = abc #1 \nc:d=e\nf=", "<a-b=abc #1 ;c=d=e;f=;>"},
+        {"properties", "a=1,\\\n   #2\\\\\nb=\\ \\t\\:\\${x}$y\\", "<a=1,#2\\;b= \t:${x}$y;>"},
+        {"properties", "a=\\u00E9\\ud83d\\udd11\nb=\\'x'", "<a=\xc3\xa9\xf0\x9f\x94\x91;b=\"x\";>"},
+        {"env", "a.b=abc #1", "<a-b=abc;>"},
+    };
+    static const struct import_case refused[] = {
+        {"properties", "a=1\\\n2\nhunter", "f:3: expected KEY=VALUE or KEY:VALUE"},
+        {"properties", "export a=hunter", "give --format env"},
+        {"properties", "a='hunter'", "f:1: a: Java keeps the quotes"},
+        {"properties", "a=C:\\hunter", "would drop a backslash"},
+        {"properties", "a=${hunter}", "not expanded"},
+        {"properties", "a=hunter\\u00", "four hex digits"},
+        {"properties", "a=hunter\\ud83d", "four hex digits"},
+        {"properties", "a=hunter\na=2", "would be the same secret"},
+    };
+
+    check_accepted(cases, COUNT(cases));
+    for (size_t i = 0; i < COUNT(refused); i++) {
+        check_import(&refused[i], KL_CLI_BAD_INPUT, false);
+    }
+}
+
 TEST(import, a_guessed_format_is_named)
 {
     static const struct import_case cases[] = {

@@ -83,7 +83,7 @@ TEST(items, files_of_people)
         {"#\rA=1\r", "1"},
         {"A= # none", ""},
         {"A=#1", "#1"},
-        {"A=C:\\new\\$x", "C:\\new\\$x"},
+        {"A='C:\\new\\$x'", "C:\\new\\$x"},
         {"A=' \\n # \"' # why", " \\n # \""},
         {"A=\"1\r\nB=2\\n\\\"\\$\"\r\n", "1\nB=2\n\"$"},
         {"A=\"\\d+\"", "\\d+"},
@@ -155,40 +155,60 @@ static void check_warned(struct desk *d, const char *text, bool warned)
     }
 }
 
-/* Importing a value that a shell, docker compose or python-dotenv would read differently prints a
- * warning. */
+/* A value that a shell, docker compose or python-dotenv would read differently is refused, unless
+ * it is between single quotes. */
 TEST(items, other_readers)
 {
-    static const struct {
-        const char *text;
-        bool warned;
-    } files[] = {
-        {"A=${hunter}", true},
-        {"A=$hunter/x", true},
-        {"A=\"hunter$$2\"", true},
-        {"A=$(hunter)", true},
-        {"A=`hunter`", true},
-        {"A=hunter\\ 2", true},
-        {"A=\"hunter\\'s\"", true},
-        {"A=\"hunter\\\n2\"", true},
-        {"A='hunter\\\\2'", true},
-        {"A=hunter\\n2", true},
-        {"A=hunter\\:2", true},
-        {"A=\"hunter\\!\"", true},
-        {"A=\"hunter\\u00e9\"", true},
-        {"A='$a `b` \\c'", false},
-        {"A=\"\\$a\\\\b\\d$\" #why", false},
-        {"A=a$ # $b", false},
-        {"A=" LINE_OF_64 "\nENV=", false},
-        {"A=" LINE_OF_64 "\nenv=1", false},
-        {"A=" LINE_OF_64 "\n\nenv=", false},
+    static const char *const refused[][2] = {
+        {"A=${hunter}", "not expanded"},
+        {"A=$hunter/x", "not expanded"},
+        {"A=\"hunter$$2\"", "not expanded"},
+        {"A=$(hunter)", "not expanded"},
+        {"A=`hunter`", "not expanded"},
+        {"A=hunter\\ 2", "backslash"},
+        {"A=\"hunter\\'s\"", "backslash"},
+        {"A=\"hunter\\\n2\"", "backslash"},
+        {"A=hunter\\n2", "backslash"},
+        {"A=hunter\\:2", "backslash"},
+        {"A=\"hunter\\!\"", "backslash"},
+        {"A=\"hunter\\u00e9\"", "backslash"},
+        {"export A=hunter B=2", "f:1: A: a shell would end the value"},
+        {"export A=hunter 2", "its own line"},
+        {"export A=hunter;B=2", "its own line"},
+        {"export A= b=hunter", "its own line"},
+        {"export A=\"hunter\" B=2", "its own line"},
+        {"A=hunter b=2", "its own line"},
+        {"A = hunter B=", "its own line"},
+        {"A=hunter; B=2", "its own line"},
+        {"db.pass=hunter #1", "--format properties"},
+    };
+    static const char *const accepted[][2] = {
+        {"A='$a `b` \\c\\\\ B=2'", "$a `b` \\c\\\\ B=2"},
+        {"A=\"\\$a\\\\b\\d$\" #why", "$a\\b\\d$"},
+        {"A=a$ # $b", "a$"},
+        {"export A=1 # B=2", "1"},
+        {"export A= # none", ""},
+        {"A = b=c", "b=c"},
+        {"A=Basic dXNlcjI=", "Basic dXNlcjI="},
+        {"A=-Xmx1g -Dport=1", "-Xmx1g -Dport=1"},
+        {"A=Data Source=db;User ID=u", "Data Source=db;User ID=u"},
+        {"A=" LINE_OF_64 "\nENV=", LINE_OF_64},
+        {"A=" LINE_OF_64 "\nenv=1", LINE_OF_64},
+        {"A=" LINE_OF_64 "\n\nenv=", LINE_OF_64},
     };
 
-    for (size_t i = 0; i < COUNT(files); i++) {
+    for (size_t i = 0; i < COUNT(refused); i++) {
         struct desk *d = desk_new();
 
-        CHECK_EQ(import(d, kl_bytes_str(files[i].text)), KL_CLI_OK);
-        check_warned(d, files[i].text, files[i].warned);
+        check_refused(d, import(d, kl_bytes_str(refused[i][0])), refused[i][1]);
+        desk_free(d);
+    }
+    for (size_t i = 0; i < COUNT(accepted); i++) {
+        struct desk *d = desk_new();
+
+        CHECK_EQ(import(d, kl_bytes_str(accepted[i][0])), KL_CLI_OK);
+        CHECK_STR((const char *)d->items.at[0].value.ptr, accepted[i][1]);
+        check_warned(d, accepted[i][0], false);
         desk_free(d);
     }
 }
