@@ -1,6 +1,6 @@
 /*
  * Fuzzes the input file of kluis template, using the end of the input as the value of every secret.
- * A template that names no secret must be output unchanged.
+ * A template that names no secret and has no literal must be output unchanged.
  */
 #include "client/cli/bulk/items.h"
 #include "client/cli/util/util.h"
@@ -25,7 +25,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
             items.at[i].value = kl_bytes_of(text + size - tail, tail);
         }
         code = kl_cli_template_walk(&cli, "f", text, &items, &out);
-        assert(items.n != 0 ||
+        assert(items.n != 0 || strstr(text, "literal") != NULL ||
                (code == KL_CLI_OK && kl_bytes_eq(kl_buf_bytes(&out), kl_bytes_str(text))));
     }
     kl_buf_wipe(&out);

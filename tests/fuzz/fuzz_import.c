@@ -38,7 +38,9 @@ static void round_trip(struct kl_cli *cli, struct kl_cli_items *items, enum kl_c
         form = kl_cli_utf8(items->at[i].value.ptr, items->at[i].value.len) ? form : KL_FORM_RECORDS;
     }
     code = kl_cli_form_write(cli, items, form, &text);
-    cli->args.given[KL_OPT_FORM] = false;
+    /* Without --format, an object of the secrets "name" and "value" would be refused. */
+    cli->args.given[KL_OPT_FORM] = form != KL_FORM_RECORDS;
+    cli->args.text[KL_OPT_FORM] = form == KL_FORM_JSON ? "json" : "env";
     code =
         code == KL_CLI_OK ? kl_cli_form_read(cli, "f", kl_buf_bytes(&text), &again, &form) : code;
     assert(code == KL_CLI_OK && again.n == items->n);

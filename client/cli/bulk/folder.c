@@ -34,14 +34,19 @@ static int read_entry(struct kl_cli *cli, const char *folder, const char *name,
     for (char *p = shown; *p != '\0'; p++) {
         *p = (char)((unsigned char)*p < ' ' ? '?' : *p);
     }
-    if (name[0] == '.') {
-        return kl_cli_complain(cli, KL_CLI_OK, "%s is left out: it is a hidden file", shown);
-    }
-    if (stat(path, &st) != 0) {
+    if (name[0] != '.' && stat(path, &st) != 0) {
         return cannot(cli, "read", shown);
     }
-    if (!S_ISREG(st.st_mode)) {
-        return kl_cli_complain(cli, KL_CLI_OK, "%s is left out: it is not a regular file", shown);
+    /* A volume of Kubernetes has its files once more in ..data and in the target of that link. */
+    if (strncmp(name, "..", 2) == 0 && stat(path, &st) == 0 && S_ISDIR(st.st_mode)) {
+        return KL_CLI_OK;
+    }
+    if (name[0] == '.' || !S_ISREG(st.st_mode)) {
+        kl_cli_fall_short(cli, "%s is left out: it is %s; move it away, or %s", shown,
+                          name[0] == '.' ? "a hidden file" : "not a regular file",
+                          name[0] == '.' ? "store it with kluis secret set --file"
+                                         : "import it separately");
+        return KL_CLI_OK;
     }
     /* A file with an invalid name is not read; kl_cli_items_name() reports it later. */
     if (kl_cli_is_key(name)) {

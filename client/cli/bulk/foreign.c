@@ -14,32 +14,45 @@ bool kl_cli_is_vault_kv(const json_t *all)
            json_object_get(all, "lease_duration") != NULL;
 }
 
-/* Warns about the members of an object other than `known`, which are separated by blanks. */
-static void warn_of_others(struct kl_cli *cli, const char *place, const json_t *object,
-                           const char *known)
+/* Refuses the members of an object other than `known`, which are separated by blanks. */
+static int refuse_others(struct kl_cli *cli, const char *place, const json_t *object,
+                         const char *known)
 {
     struct kl_json_reader reader = {.exact_case = true};
+    int code;
 
     kl_json_accept(&reader, object, known);
-    kl_cli_warn_of_unread(cli, place, &reader, object);
+    code = kl_cli_refuse_unread(cli, place, &reader, object);
     kl_json_reader_done(&reader);
+    return code;
 }
 
 int kl_cli_vault_kv_read(struct kl_cli *cli, const char *path, json_t *all,
                          struct kl_cli_items *items)
 {
     json_t *fields = json_object_get(all, "data");
-    int code = KL_CLI_OK;
+    const json_t *metadata = json_object_get(fields, "metadata");
+    int code = refuse_others(
+        cli, path, all, "data request_id lease_id lease_duration renewable warnings mount_type");
 
-    warn_of_others(cli, path, all,
-                   "data request_id lease_id lease_duration renewable warnings mount_type");
     /* Version 2 of the KV engine wraps the fields a second time. */
-    if (json_is_object(json_object_get(fields, "metadata")) &&
-        json_object_get(fields, "data") != NULL) {
-        warn_of_others(cli, path, fields, "data metadata");
-        warn_of_others(cli, path, json_object_get(fields, "metadata"),
-                       "created_time deletion_time destroyed version created_by");
+    if (code == KL_CLI_OK && json_is_object(metadata) && json_object_get(fields, "data") != NULL) {
+        code = refuse_others(cli, path, fields, "data metadata");
+        code = code == KL_CLI_OK
+                   ? refuse_others(
+                         cli, path, metadata,
+                         "created_time deletion_time destroyed version created_by custom_metadata")
+                   : code;
+        if (code == KL_CLI_OK && !kl_json_is_empty(json_object_get(metadata, "custom_metadata"))) {
+            kl_cli_fall_short(cli,
+                              "%s: the member custom_metadata is left out; set it as tags with "
+                              "kluis secret set-attributes, or remove it from the input",
+                              path);
+        }
         fields = json_object_get(fields, "data");
+    }
+    if (code != KL_CLI_OK) {
+        return code;
     }
     if (!json_is_object(fields)) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s has no fields in \"data\"; %s", path,
@@ -133,18 +146,20 @@ static int read_object(struct kl_cli *cli, const char *path, const json_t *objec
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT, KL_CLI_SOPS_MESSAGE, path);
     }
     if (strcmp(kind, "Secret") != 0) {
-        return kl_cli_complain(cli, KL_CLI_OK, "%s is left out: it is not a Kubernetes Secret",
-                               where);
+        kl_cli_fall_short(
+            cli, "%s is left out: it is not a Kubernetes Secret; remove it from the input", where);
+        return KL_CLI_OK;
     }
-    warn_of_others(cli, where, object, "apiVersion kind metadata type immutable data stringData");
     if (json_object_get(metadata, "data") != NULL ||
         json_object_get(metadata, "stringData") != NULL) {
-        (void)kl_cli_complain(cli, KL_CLI_OK,
-                              "%s: the values under metadata are ignored; indent data and "
-                              "stringData as far as metadata itself",
-                              where);
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                               "%s: the values under metadata cannot be imported; indent data and "
+                               "stringData as far as metadata itself",
+                               where);
     }
-    code = read_data(cli, where, object, true, items);
+    code = refuse_others(cli, where, object,
+                         "apiVersion kind metadata type immutable data stringData");
+    code = code == KL_CLI_OK ? read_data(cli, where, object, true, items) : code;
     return code == KL_CLI_OK ? read_data(cli, where, object, false, items) : code;
 }
 
@@ -165,9 +180,9 @@ int kl_cli_kubernetes_read(struct kl_cli *cli, const char *path, json_t *all,
             code = read_object(cli, path, object, "object", items);
             continue;
         }
-        warn_of_others(cli, kl_cli_format(cli, "%s, %s", path, kind), object,
-                       json_is_array(list) ? "apiVersion kind metadata items"
-                                           : "apiVersion kind metadata");
+        code = refuse_others(cli, kl_cli_format(cli, "%s, %s", path, kind), object,
+                             json_is_array(list) ? "apiVersion kind metadata items"
+                                                 : "apiVersion kind metadata");
         for (size_t k = 0; k < json_array_size(list) && code == KL_CLI_OK; k++) {
             code = read_object(cli, path, json_array_get(list, k), of_secrets ? "Secret" : "object",
                                items);

@@ -18,10 +18,9 @@ enum { KL_CLI_NESTING_MAX = 64 }; /* The deepest nesting of a YAML file. */
 /* Adds an item whose value is a JSON string, whole number or boolean, and refuses other values. */
 int kl_cli_member_add(struct kl_cli *cli, const char *place, const char *key, const json_t *value,
                       struct kl_cli_items *items);
-/* Warns about each member below `root` that is not empty and that the reader has not read. It
- * empties those members. */
-void kl_cli_warn_of_unread(struct kl_cli *cli, const char *place, struct kl_json_reader *reader,
-                           const json_t *root);
+/* Refuses a member below `root` that is not empty and that the reader has not read. */
+int kl_cli_refuse_unread(struct kl_cli *cli, const char *place, struct kl_json_reader *reader,
+                         const json_t *root);
 
 /* ---- records.c: secrets with their metadata, as az and kluis print them ---- */
 /* Returns true if `all` is such a secret, or a list that begins with one. */

@@ -182,6 +182,21 @@ static int select_named(struct kl_cli *cli, struct kl_cli_items *items)
     return code;
 }
 
+/* An export or a copy is incomplete without the secret. A program must still start, because
+ * disabling a secret is the way to take it from a program, and no certificate is meant for it. */
+static void leave_out(struct kl_cli *cli, const struct kluis_secret *s)
+{
+    const char *cause = s->managed ? "belongs to a certificate" : "is disabled";
+
+    if (cli->command->operands == KL_OPERANDS_PROGRAM) {
+        (void)kl_cli_complain(cli, KL_CLI_OK, "%s is left out: it %s", s->name, cause);
+    } else {
+        kl_cli_fall_short(cli, "%s is left out: it %s; %s, or select only the other secrets",
+                          s->name, cause,
+                          s->managed ? "get it with kluis secret download" : "enable it");
+    }
+}
+
 static int select_page(struct kl_cli *cli, const struct kluis_secret_list *page,
                        struct kl_cli_items *items)
 {
@@ -196,10 +211,11 @@ static int select_page(struct kl_cli *cli, const struct kluis_secret_list *page,
         if (strncmp(kl_cli_folded(cli, s->name), prefix, strlen(prefix)) != 0) {
             continue;
         }
-        code = s->enabled && !s->managed
-                   ? kl_cli_items_add(cli, items, &item)
-                   : kl_cli_complain(cli, KL_CLI_OK, "%s is left out: it %s", s->name,
-                                     s->managed ? "belongs to a certificate" : "is disabled");
+        if (s->enabled && !s->managed) {
+            code = kl_cli_items_add(cli, items, &item);
+        } else {
+            leave_out(cli, s);
+        }
     }
     return code;
 }

@@ -178,34 +178,37 @@ static void read_attributes(struct record *r, const json_t *from)
     o->disabled = json_is_false(enabled);
     o->not_before_s = read_date(r, attributes, "notBefore nbf");
     o->expires_s = read_date(r, attributes, "expires exp");
-    if (o->expires_s != 0 && o->expires_s <= o->not_before_s) {
-        note(r, "\"expires\" must be later than \"notBefore\"");
+    /* To the library, an expiry of 0 means that the secret never expires. */
+    if (member(r, attributes, "expires exp") != NULL && o->expires_s <= o->not_before_s) {
+        note(r, "\"expires\" must be later than \"notBefore\" and the start of 1970, or null");
     }
     kl_json_accept(&r->reader, attributes, "created updated recoverableDays recoveryLevel");
 }
 
-/* Adds the item, unless it belongs to a certificate. A member that this reader does not know gets
- * a warning, because it may be a restriction in the wrong place. */
+/* Adds the item, unless it belongs to a certificate. A member that this reader does not know is
+ * refused, because it may be a restriction in the wrong place. */
 static int add_record(struct record *r, const json_t *from, struct kl_cli_items *items)
 {
     const char *key = kl_cli_is_key(r->item.key) ? r->item.key : "it";
     const bool managed = json_is_true(member(r, from, "managed"));
+    int code;
 
     if (r->reader.twice != NULL) {
         note(r, "a member appears under two spellings; keep one of them");
     }
     if (managed) {
-        return kl_cli_complain(r->cli, KL_CLI_OK,
-                               "%s: %s is left out: it belongs to a certificate; use kluis "
-                               "certificate import",
-                               r->item.place, key);
+        kl_cli_fall_short(r->cli,
+                          "%s: %s is left out: it belongs to a certificate; use kluis "
+                          "certificate import",
+                          r->item.place, key);
+        return KL_CLI_OK;
     }
     if (r->wrong != NULL) {
         return kl_cli_complain(r->cli, KL_CLI_BAD_INPUT, "%s: %s", r->item.place, r->wrong);
     }
     kl_json_accept(&r->reader, from, "vault version kid");
-    kl_cli_warn_of_unread(r->cli, r->item.place, &r->reader, from);
-    return kl_cli_items_add(r->cli, items, &r->item);
+    code = kl_cli_refuse_unread(r->cli, r->item.place, &r->reader, from);
+    return code == KL_CLI_OK ? kl_cli_items_add(r->cli, items, &r->item) : code;
 }
 
 int kl_cli_records_read(struct kl_cli *cli, const char *path, json_t *all,

@@ -14,10 +14,6 @@
 
 #include <strings.h>
 
-#define AWS_ADVICE                                                                                 \
-    "describes one secret of AWS Secrets Manager; store its value with kluis secret set, or "      \
-    "import the JSON object in its SecretString"
-
 /* Describes a JSON syntax error. Jansson's own message is not used, because it quotes the file and
  * could reveal a secret. */
 static const char *json_fault(const json_error_t *error)
@@ -77,45 +73,42 @@ int kl_cli_member_add(struct kl_cli *cli, const char *place, const char *key, co
     return code == KL_CLI_OK ? kl_cli_items_add(cli, items, &item) : code;
 }
 
-void kl_cli_warn_of_unread(struct kl_cli *cli, const char *place, struct kl_json_reader *reader,
-                           const json_t *root)
+int kl_cli_refuse_unread(struct kl_cli *cli, const char *place, struct kl_json_reader *reader,
+                         const json_t *root)
 {
-    enum { WARNINGS_MAX = 20 };
     struct kl_json_unread unread;
 
-    for (unsigned n = 0; kl_json_unread(reader, root, &unread); n++) {
-        if (n == WARNINGS_MAX) {
-            (void)kl_cli_complain(cli, KL_CLI_OK, "%s: further members are ignored", place);
-            return;
-        }
-        (void)kl_cli_complain(cli, KL_CLI_OK, "%s: the member %s is ignored", place, unread.path);
-        /* The cast is safe, because every caller owns the document. */
-        kl_cli_put((json_t *)(uintptr_t)unread.object, unread.name, json_null());
-    }
+    return kl_json_unread(reader, root, &unread)
+               ? kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                                 "%s: the member %s cannot be imported; correct its name or its "
+                                 "place, or remove it",
+                                 place, unread.path)
+               : KL_CLI_OK;
 }
 
-/* Returns true if `all` has the members of one secret that AWS Secrets Manager has printed. */
-static bool is_from_aws(const json_t *all)
-{
-    return json_object_get(all, "ARN") != NULL && (json_object_get(all, "SecretString") != NULL ||
-                                                   json_object_get(all, "SecretBinary") != NULL);
-}
-
-/* Warns if an object of plain values seems to describe one secret. */
-static void warn_of_one_secret(struct kl_cli *cli, const char *path, const json_t *all)
+/* Refuses an object that seems to describe one secret, and whose members would each become one.
+ * `word` is the --format that imports them. */
+static int refuse_one_secret(struct kl_cli *cli, const char *path, const json_t *all,
+                             const char *word)
 {
     const char *name = kl_json_key(all, "name");
     const char *value = kl_json_key(all, "value");
 
     if (name != NULL && value != NULL) {
-        (void)kl_cli_complain(cli, KL_CLI_OK,
-                              "%s: \"%s\" and \"%s\" become two secrets; if the file describes "
-                              "one secret, give --format azure",
-                              path, name, value);
-    } else if (is_from_aws(all) || (name != NULL && kl_json_key(all, "SecretString") != NULL)) {
-        (void)kl_cli_complain(cli, KL_CLI_OK,
-                              "%s: each member becomes a secret, but the file " AWS_ADVICE, path);
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                               "%s: \"%s\" and \"%s\" may be one secret or two; for two, give "
+                               "--format %s, and for one in JSON, --format azure",
+                               path, name, value, word);
     }
+    if ((name != NULL || json_object_get(all, "ARN") != NULL) &&
+        (kl_json_key(all, "SecretString") != NULL || kl_json_key(all, "SecretBinary") != NULL)) {
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                               "%s describes one secret of AWS Secrets Manager; store its value "
+                               "with kluis secret set, import the JSON object in its SecretString, "
+                               "or give --format %s to import each member",
+                               path, word);
+    }
+    return KL_CLI_OK;
 }
 
 static int read_members(struct kl_cli *cli, const char *path, json_t *all,
@@ -127,9 +120,6 @@ static int read_members(struct kl_cli *cli, const char *path, json_t *all,
          at = json_object_iter_next(all, at)) {
         code = kl_cli_member_add(cli, kl_cli_format(cli, "%s, member %zu", path, items->n + 1),
                                  json_object_iter_key(at), json_object_iter_value(at), items);
-    }
-    if (code == KL_CLI_OK && !cli->args.given[KL_OPT_FORM]) {
-        warn_of_one_secret(cli, path, all);
     }
     return code;
 }
@@ -305,23 +295,29 @@ static json_t *load_json(struct kl_cli *cli, const char *text, enum format *form
     return all;
 }
 
-/* Says which format was guessed, unless it is the plain object that needs no interpretation.
- * Refuses a file that is known not to be the .NET settings for which it would be taken. */
+/* Says which format was guessed, unless it is a plain object that needs no interpretation. Refuses a
+ * file that does not seem to be the collection of values for which it would be taken. */
 static int report_guess(struct kl_cli *cli, const char *path, const json_t *all, enum format format)
 {
     static const struct {
         const char *what, *word;
-    } guesses[PROPERTIES + 1] = {
-        [RECORDS] = {"secrets with their metadata", "azure"},
-        [VAULT] = {"the output of vault kv get", "vault"},
-        [KUBERNETES] = {"Kubernetes Secrets", "kubernetes"},
-        [DOTNET] = {".NET settings, with one secret for each value in it", "dotnet"}};
+    } guesses[] = {[MEMBERS] = {NULL, "json"},
+                   [YAML] = {NULL, "yaml"},
+                   [RECORDS] = {"secrets with their metadata", "azure"},
+                   [VAULT] = {"the output of vault kv get", "vault"},
+                   [KUBERNETES] = {"Kubernetes Secrets", "kubernetes"},
+                   [DOTNET] = {".NET settings, with one secret for each value in it", "dotnet"}};
+    int code = KL_CLI_OK;
 
-    if (cli->args.given[KL_OPT_FORM] || guesses[format].what == NULL) {
+    if (cli->args.given[KL_OPT_FORM]) {
         return KL_CLI_OK;
     }
-    if (format == DOTNET && is_from_aws(all)) {
-        return kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s " AWS_ADVICE, path);
+    if (format == MEMBERS || format == DOTNET || format == YAML) {
+        code = refuse_one_secret(cli, path, format == YAML ? json_array_get(all, 0) : all,
+                                 guesses[format].word);
+    }
+    if (code != KL_CLI_OK || guesses[format].what == NULL) {
+        return code;
     }
     return kl_cli_complain(cli, KL_CLI_OK,
                            "%s: the format is guessed, and the file is read as %s; if that is "

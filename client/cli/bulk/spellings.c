@@ -67,8 +67,8 @@ static void *answer_rest(void *search)
 }
 
 /* Answers all questions. The first is asked alone, so that a caller that may not list versions is
- * refused only once. The program can start without the answers, so a failure is only a warning. */
-static void answer_all(struct kl_cli *cli, struct search *s)
+ * refused only once. Such a caller gets the default spellings; any other failure is an error. */
+static int answer_all(struct kl_cli *cli, struct search *s)
 {
     pthread_t threads[THREADS_MAX];
     size_t started = 0;
@@ -85,11 +85,14 @@ static void answer_all(struct kl_cli *cli, struct search *s)
     }
     failure = (enum kluis_status)atomic_load(&s->failure);
     if (failure != KLUIS_OK && kl_cli_exit_of(failure) != KL_CLI_DENIED) {
-        (void)kl_cli_complain(cli, KL_CLI_OK,
-                              "cannot list the earlier versions of the secrets: %s; a variable "
-                              "whose spelling is stored only in such a version is not set",
-                              kluis_status_text(failure));
+        return kl_cli_complain(
+            cli, kl_cli_exit_of(failure),
+            "cannot list the earlier versions of the secrets, which may have the "
+            "spelling of a variable: %s; try again, or name each variable with "
+            "--secrets VARIABLE=NAME",
+            kluis_status_text(failure));
     }
+    return KL_CLI_OK;
 }
 
 /* ---------------------------------------------------------------- variables */
@@ -111,10 +114,11 @@ static void add_key(json_t *keys, const char *key)
 }
 
 /* Records the keys of the secrets that are read for the first time. */
-static void note_new(struct kl_cli *cli, const struct kl_cli_items *items, json_t *known)
+static int note_new(struct kl_cli *cli, const struct kl_cli_items *items, json_t *known)
 {
     struct search s = {.client = cli->client,
                        .questions = kl_cli_alloc(cli, items->n * sizeof *s.questions)};
+    int code;
 
     for (size_t i = 0; i < items->n; i++) {
         const struct kl_cli_item *item = &items->at[i];
@@ -128,11 +132,17 @@ static void note_new(struct kl_cli *cli, const struct kl_cli_items *items, json_
             }
         }
     }
-    answer_all(cli, &s);
+    code = answer_all(cli, &s);
     for (const struct question *q = s.questions; q < s.questions + s.n; q++) {
-        add_key(json_object_get(known, kl_cli_folded(cli, q->item->name)),
-                key_of(cli, q->item, q->tag));
+        const char *id = kl_cli_folded(cli, q->item->name);
+
+        if (code == KL_CLI_OK) {
+            add_key(json_object_get(known, id), key_of(cli, q->item, q->tag));
+        } else {
+            (void)json_object_del(known, id); /* The next attempt of --watch must ask again. */
+        }
     }
+    return code;
 }
 
 /* Returns true if kl_cli_items_key() would refuse the variable, because it needs --allow or because
@@ -166,8 +176,12 @@ static struct kl_cli_item spelled(struct kl_cli *cli, struct kl_cli_item item, c
 int kl_cli_variables_of(struct kl_cli *cli, const struct kl_cli_items *items, json_t *known,
                         struct kl_cli_items *out)
 {
+    const int code = note_new(cli, items, known);
+
+    if (code != KL_CLI_OK) {
+        return code;
+    }
     *out = (struct kl_cli_items){.at = kl_cli_alloc(cli, KEYS_MAX * items->n * sizeof *out->at)};
-    note_new(cli, items, known);
     for (size_t nth = 0; nth < items->n; nth++) {
         const struct kl_cli_item *item = &items->at[nth];
         const char *tag = kl_cli_tag_of(item->found, KL_CLI_KEY_TAG);

@@ -6,7 +6,8 @@
  *   {{ secret NAME | member MEMBER | FILTER }}
  *
  * All other text is copied unchanged, including the {{ }} of other programs. Inserted values are
- * not scanned for placeholders. Text that is nearly a placeholder causes a warning.
+ * not scanned for placeholders. Text that is nearly a placeholder is refused; {{ literal "{{" }} and
+ * {{ literal "{" }} insert the braces of such text.
  */
 #include "client/cli/bulk/bulk.h"
 #include "client/cli/bulk/items.h"
@@ -18,7 +19,7 @@
 
 #define BLANKS " \t"
 
-enum { MEMBERS_MAX = 16, DOUBTS_MAX = 20, WORD_MAX = 8 };
+enum { MEMBERS_MAX = 16, WORD_MAX = 8 };
 enum filter { NONE, RAW, JSON, SHELL, XML, URL, BASE64, FILTERS_N };
 static const char *const filters[FILTERS_N] = {"", "raw", "json", "shell", "xml", "url", "base64"};
 
@@ -66,8 +67,8 @@ static const char *add_value(struct kl_cli *cli, struct kl_buf *to, enum filter 
 
 /* ---------------------------------------------------------------- placeholders */
 
-/* Returns true and advances *at if the text there starts with "{{ secret ". */
-static bool opens(const char **at)
+/* Returns true and advances *at if the text there starts with "{{ KEYWORD ". */
+static bool opens(const char **at, const char *keyword)
 {
     const char *p = *at;
 
@@ -75,11 +76,29 @@ static bool opens(const char **at)
         return false;
     }
     p += strspn(p, BLANKS);
-    if (!kl_cli_skip(&p, "secret") || strspn(p, BLANKS) == 0) {
+    if (!kl_cli_skip(&p, keyword) || strspn(p, BLANKS) == 0) {
         return false;
     }
     *at = p + strspn(p, BLANKS);
     return true;
+}
+
+/* Returns the braces that a {{ literal }} at *at stands for, and advances *at. Returns NULL for
+ * other text. */
+static const char *take_literal(const char **at)
+{
+    const char *p = *at, *braces;
+
+    if (!opens(&p, "literal")) {
+        return NULL;
+    }
+    braces = kl_cli_skip(&p, "\"{{\"") ? "{{" : kl_cli_skip(&p, "\"{\"") ? "{" : NULL;
+    p += strspn(p, BLANKS);
+    if (braces == NULL || !kl_cli_skip(&p, "}}")) {
+        return NULL;
+    }
+    *at = p;
+    return braces;
 }
 
 static const char *after_spaces(const char *p)
@@ -286,25 +305,31 @@ int kl_cli_template_walk(struct kl_cli *cli, const char *path, const char *text,
                          struct kl_cli_items *items, struct kl_buf *out)
 {
     struct walk w = {.p = text, .seen = kl_cli_must(json_object()), .items = items, .out = out};
-    size_t line = 1, doubted_line = 0, doubts = 0;
+    size_t line = 1;
     int code = KL_CLI_OK;
 
     while (*w.p != '\0' && code == KL_CLI_OK) {
-        if (opens(&w.p)) {
+        const char *braces = take_literal(&w.p);
+
+        if (braces != NULL) {
+            if (out != NULL) {
+                kl_cli_add(out, braces, strlen(braces));
+            }
+        } else if (opens(&w.p, "secret")) {
             code = take_place(cli, &w, kl_cli_format(cli, "%s:%zu", path, line));
+        } else if (is_mistyped(text, w.p)) {
+            /* The message does not quote the text, because a template may hold secrets. */
+            code =
+                kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                                "%s:%zu: this text looks like a placeholder, but is not one; write "
+                                "{{ secret NAME }} to insert a secret, or keep the text by writing "
+                                "its opening braces as {{ literal \"{{\" }} or {{ literal \"{\" }}",
+                                path, line);
         } else {
             const size_t n = 1 + strcspn(w.p + 1, "{\n");
 
             if (out != NULL) {
                 kl_cli_add(out, w.p, n);
-            } else if (line != doubted_line && doubts < DOUBTS_MAX && is_mistyped(text, w.p)) {
-                /* The message does not quote the text, because a template may hold secrets. */
-                (void)kl_cli_complain(cli, KL_CLI_OK,
-                                      "%s:%zu: this text looks like a placeholder, but is copied "
-                                      "unchanged; write {{ secret NAME }} to insert a secret",
-                                      path, line);
-                doubted_line = line;
-                doubts++;
             }
             line += *w.p == '\n';
             w.p += n;

@@ -68,27 +68,33 @@ static int read_source(struct kl_cli *cli, struct kl_cli_items *items, enum kl_c
                : code;
 }
 
-/* Warns if a value looks encrypted by sops or dotenvx. It is still stored unchanged, because a user
- * may want to keep an encrypted file in a vault. */
-static void warn_if_encrypted(struct kl_cli *cli, const struct kl_cli_item *item)
+/* Refuses a value that sops or dotenvx has encrypted within its file. A directory or an export may
+ * hold a whole encrypted file, which a user can want to keep in a vault, so that is only a note. */
+static int check_encrypted(struct kl_cli *cli, const struct kl_cli_item *item,
+                           enum kl_cli_form form)
 {
+    enum { DOTENVX_MIN = 128 }; /* Its key, nonce and tag alone have more digits. */
     static const char sops[] = "ENC[AES256_GCM,";
     static const char dotenvx[] = "encrypted:";
     const struct kl_bytes v = item->value;
-    const char *tool = NULL;
+    const uint8_t *at = v.len < strlen(sops) ? NULL : memmem(v.ptr, v.len, sops, strlen(sops));
+    const char *tool = at == NULL ? "dotenvx" : "sops";
 
-    if (v.len >= strlen(sops) && memmem(v.ptr, v.len, sops, strlen(sops)) != NULL) {
-        tool = "sops";
-    } else if (v.len > strlen(dotenvx) && memcmp(v.ptr, dotenvx, strlen(dotenvx)) == 0) {
-        tool = "dotenvx";
+    if (at == NULL && (v.len < DOTENVX_MIN || memcmp(v.ptr, dotenvx, strlen(dotenvx)) != 0)) {
+        return KL_CLI_OK;
     }
-    if (tool != NULL) {
-        (void)kl_cli_complain(
-            cli, KL_CLI_OK,
-            "%s: the value appears to be encrypted by %s and is stored without decryption; to "
-            "store the plaintext, decrypt the file with %s and import it again",
+    if ((at == NULL || at == v.ptr) && form != KL_FORM_FOLDER && form != KL_FORM_RECORDS) {
+        return kl_cli_complain(
+            cli, KL_CLI_BAD_INPUT,
+            "%s: the value is encrypted by %s; decrypt the file with %s and import "
+            "the result, or store the encrypted text with kluis secret set",
             item->place, tool, tool);
     }
+    return kl_cli_complain(
+        cli, KL_CLI_OK,
+        "%s: the value appears to be encrypted by %s and is stored without decryption; to "
+        "store the plaintext, decrypt the file with %s and import it again",
+        item->place, tool, tool);
 }
 
 /* Says which secrets do not have the name that the input gives them. */
@@ -121,7 +127,7 @@ static bool is_there(struct kl_cli *cli, const struct kl_cli_item *item, enum kl
     const char *tag = kl_cli_tag_of(s, KL_CLI_KEY_TAG);
     struct kl_bytes value = kl_bytes_of(s->value, s->value_len);
 
-    if (form == KL_FORM_FOLDER && kl_cli_value_file(cli, s, &value) != KL_CLI_OK) {
+    if (form == KL_FORM_FOLDER && kl_cli_value_convert(cli, s, &value) != NULL) {
         return false;
     }
     return kl_bytes_eq(value, item->value) &&
@@ -161,21 +167,28 @@ static int plan_import(struct kl_cli *cli, struct kl_cli_item *item, enum kl_cli
 }
 
 /* Decides whether an item that has its own metadata must be written. If the name had to change,
- * adds the tag that keeps its spelling, provided that there is room. */
-static void plan_record(struct kl_cli *cli, struct kl_cli_item *item)
+ * adds the tag that keeps its spelling. */
+static int plan_record(struct kl_cli *cli, struct kl_cli_item *item)
 {
     struct kluis_secret_options *o = &item->options;
     const struct kluis_secret tagged = {.tags = o->tags, .tags_n = o->tags_n};
 
-    if (strpbrk(item->key, "_.") != NULL && o->tags_n < KL_TAGS_MAX &&
-        kl_cli_tag_of(&tagged, KL_CLI_KEY_TAG) == NULL) {
+    if (strpbrk(item->key, "_.") != NULL && kl_cli_tag_of(&tagged, KL_CLI_KEY_TAG) == NULL) {
         struct kluis_tag *tags = kl_cli_alloc(cli, (o->tags_n + 1) * sizeof *tags);
 
+        if (o->tags_n == KL_TAGS_MAX) {
+            return kl_cli_complain(
+                cli, KL_CLI_BAD_INPUT,
+                "%s: %s has %d tags, which leaves no room for the tag " KL_CLI_KEY_TAG
+                "; remove one, or write the name with dashes",
+                item->place, item->key, KL_TAGS_MAX);
+        }
         memcpy(tags, o->tags, o->tags_n * sizeof *tags);
         tags[o->tags_n++] = (struct kluis_tag){KL_CLI_KEY_TAG, item->key};
         o->tags = tags;
     }
     item->unchanged = is_identical(item);
+    return KL_CLI_OK;
 }
 
 int kl_cli_secret_import(struct kl_cli *cli)
@@ -191,11 +204,10 @@ int kl_cli_secret_import(struct kl_cli *cli)
         code = kl_cli_items_look(cli, &items);
     }
     for (size_t i = 0; i < items.n && code == KL_CLI_OK; i++) {
-        warn_if_encrypted(cli, &items.at[i]);
-        if (form == KL_FORM_RECORDS) {
-            plan_record(cli, &items.at[i]);
-        } else {
-            code = plan_import(cli, &items.at[i], form);
+        code = check_encrypted(cli, &items.at[i], form);
+        if (code == KL_CLI_OK) {
+            code = form == KL_FORM_RECORDS ? plan_record(cli, &items.at[i])
+                                           : plan_import(cli, &items.at[i], form);
         }
     }
     code = code == KL_CLI_OK ? kl_cli_items_write(cli, &items) : code;

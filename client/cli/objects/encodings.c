@@ -200,43 +200,33 @@ static bool is_pkcs12(const struct kluis_secret *secret)
            strcasecmp(secret->content_type, "application/pkcs12") == 0;
 }
 
-/* Decodes the value if the secret is marked as base64 or hex and is valid in that encoding.
- * Otherwise warns, and encodes the value if --encoding was given. */
-static void decode_or_encode(struct kl_cli *cli, const struct kluis_secret *secret,
+/* Encodes the value if --encoding names another encoding than the secret's own, and otherwise
+ * decodes it. Returns false if the value is not valid in the secret's own encoding. */
+static bool decode_or_encode(struct kl_cli *cli, const struct kluis_secret *secret,
                              enum encoding encoding, struct kl_bytes *file)
 {
-    struct kl_bytes value = kl_bytes_of(secret->value, secret->value_len);
-    bool asked = cli->args.given[KL_OPT_ENCODING];
-    const char *name = encodings[encoding].name;
-    bool said = encoding_of(kl_cli_tag_of(secret, KL_CLI_ENCODING_TAG)) == encoding;
+    const char *tag = kl_cli_tag_of(secret, KL_CLI_ENCODING_TAG);
 
-    said |= kl_cli_tag_of(secret, KL_CLI_ENCODING_TAG) == NULL && encoding == BASE64 &&
-            is_pkcs12(secret);
-    if (said && decode(cli, encoding, value, file)) {
-        return;
+    if (!cli->args.given[KL_OPT_ENCODING] || encoding_of(tag) == encoding ||
+        (tag == NULL && encoding == BASE64 && is_pkcs12(secret))) {
+        return decode(cli, encoding, *file, file);
     }
-    if (asked) {
-        *file = encode(cli, encoding, value);
-        (void)kl_cli_complain(
-            cli, KL_CLI_OK,
-            said ? "the secret is marked as %s, but its value is not valid in that encoding; the "
-                   "value is encoded as %s instead of being decoded"
-                 : "the secret is not marked as %s, so its value is encoded as %s instead of being "
-                   "decoded",
-            name, name);
-    } else {
-        (void)kl_cli_complain(cli, KL_CLI_OK,
-                              "the value is not valid %s, although the tag %s names that encoding; "
-                              "it is written byte for byte",
-                              name, KL_CLI_ENCODING_TAG);
-    }
+    *file = encode(cli, encoding, *file);
+    (void)kl_cli_complain(
+        cli, KL_CLI_OK,
+        "the secret is not marked as %s, so its value is encoded as %s instead of "
+        "being decoded",
+        encodings[encoding].name, encodings[encoding].name);
+    return true;
 }
 
-int kl_cli_value_file(struct kl_cli *cli, const struct kluis_secret *secret, struct kl_bytes *file)
+const char *kl_cli_value_convert(struct kl_cli *cli, const struct kluis_secret *secret,
+                                 struct kl_bytes *file)
 {
     const char *asked = cli->args.text[KL_OPT_ENCODING];
     enum encoding encoding =
         encoding_of(asked == NULL ? kl_cli_tag_of(secret, KL_CLI_ENCODING_TAG) : asked);
+    bool valid = true;
 
     if (asked == NULL && secret->managed && is_pkcs12(secret)) {
         /* Decode a certificate's secret, so that the result is a binary PKCS#12 file. */
@@ -245,18 +235,26 @@ int kl_cli_value_file(struct kl_cli *cli, const struct kluis_secret *secret, str
 
     *file = kl_bytes_of(secret->value, secret->value_len);
     if (encoding == BASE64 || encoding == HEX) {
-        decode_or_encode(cli, secret, encoding, file);
+        valid = decode_or_encode(cli, secret, encoding, file);
     } else if (encoding == UTF16LE || encoding == UTF16BE) {
-        const struct kl_bytes wide = kl_cli_to_utf16(cli, *file, encoding == UTF16BE);
-
-        if (wide.len != 0) {
-            *file = wide;
-        } else if (asked != NULL) {
-            return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
-                                   "the value is not UTF-8 text, so it cannot be converted to %s; "
-                                   "omit --encoding to write it byte for byte",
-                                   asked);
-        }
+        *file = kl_cli_to_utf16(cli, *file, encoding == UTF16BE);
+        valid = file->len != 0;
     }
-    return KL_CLI_OK;
+    return valid ? NULL : encodings[encoding].name;
+}
+
+int kl_cli_value_file(struct kl_cli *cli, const struct kluis_secret *secret, struct kl_bytes *file)
+{
+    const char *name = kl_cli_value_convert(cli, secret, file);
+    const enum encoding encoding = encoding_of(name);
+
+    return name == NULL
+               ? KL_CLI_OK
+               : kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                                 "%s: the value is not %s, which the encoding %s needs; correct "
+                                 "the tag " KL_CLI_ENCODING_TAG
+                                 ", or write the value byte for byte with kluis "
+                                 "secret download --encoding utf-8",
+                                 secret->name,
+                                 encoding == BASE64 || encoding == HEX ? name : "UTF-8 text", name);
 }

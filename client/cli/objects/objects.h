@@ -15,6 +15,10 @@ const char *kl_cli_tag_of(const struct kluis_secret *secret, const char *key);
 /* Reads a secret's value from --value, or from --file converted by --encoding. With neither option
  * it prompts on the terminal. The value is freed when the command ends. */
 int kl_cli_value_read(struct kl_cli *cli, struct kl_bytes *value);
+/* Works like kl_cli_value_file(), but prints no error. Returns the name of the encoding that the
+ * value does not fit, or NULL on success. */
+const char *kl_cli_value_convert(struct kl_cli *cli, const struct kluis_secret *secret,
+                                 struct kl_bytes *file);
 /* Converts a secret's value to file contents, using --encoding or else the stored encoding tag.
  * *file points into the secret, or into memory that is freed when the command ends. */
 int kl_cli_value_file(struct kl_cli *cli, const struct kluis_secret *secret, struct kl_bytes *file);

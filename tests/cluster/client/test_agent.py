@@ -546,19 +546,19 @@ def test_sighup_reads_the_templates_again():
     piped = start("piped.log", "bash", "-c", 'exec "$@" <(cat edited.in)', "bash", *watch, "piped", "--file", env=ADMIN)
     for path in "edited", "piped":
         holds(path, "3")
-    Path("edited.in").write_text("{{ secret added }} {{ secert db }}")
+    Path("edited.in").write_text("{{ secret added }} new")
     for process in edited, piped:
         process.send_signal(signal.SIGHUP)
-    holds("edited", "1 {{ secert db }}")
-    assert text("edited.log").count("edited.in:1: this text looks like a placeholder") == 1
+    holds("edited", "1 new")
 
     # The new secret is watched. A broken template leaves the earlier one in use, and a pipe is not read again.
-    Path("edited.in").write_text("{{ secret added")
+    Path("edited.in").write_text("{{ secret added }} {{ secert db }}")
     edited.send_signal(signal.SIGHUP)
     until("the template to be refused", lambda: "the earlier text of edited.in stays in use" in text("edited.log"))
+    assert text("edited.log").count("edited.in:1: this text looks like a placeholder") == 1
     put("added", "2")
     put("busy", "4")
-    holds("edited", "2 {{ secert db }}")
+    holds("edited", "2 new")
     holds("piped", "4")
     stop(edited)
     stop(piped)

@@ -78,17 +78,18 @@ refused 2 'need a file' kluis secret download --name db --file - --mode 640
 refused 2 'need a file' kluis template --file template --mode 640
 is 'none*' echo none*
 
-# Values that another tool has encrypted are stored as they are, with a warning that does not show them.
+# Values that another tool has encrypted are refused, but a whole file is stored. No message shows them.
 sops='ENC[AES256_GCM,data:hunter,iv:AAAA,tag:AAAA,type:str]'
 echo "A=$sops" >sops.env
 echo "{\"A\": \"$sops\"}" >sops.json
 mkdir sops && echo "password: $sops" >sops/app.yaml
-echo 'A="encrypted:hunter"' >dotenvx.env
-for source in '--file sops.env' '--file sops.json' '--directory sops'; do
-    refused 0 'encrypted by sops' kluis secret import $source
-    ! grep -q hunter error || fail "the warning shows the value"
+printf 'A="encrypted:%0132d"\n' 1 >dotenvx.env
+for source in '7 --file sops.env' '7 --file sops.json' '0 --directory sops'; do
+    refused "${source%% *}" 'encrypted by sops' kluis secret import ${source#* }
+    ! grep -q hunter error || fail "the message shows the value"
 done
-refused 0 'encrypted by dotenvx' kluis secret import --file dotenvx.env
+refused 7 'encrypted by dotenvx' kluis secret import --file dotenvx.env
+kluis secret import --file - -o none <<<'A="encrypted:hunter"'
 is encrypted:hunter kluis secret show --name a --query value
 
 # --maxresults returns the beginning of the whole list.

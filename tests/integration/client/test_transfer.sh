@@ -47,14 +47,25 @@ refused 5 'standard input:2: OFF' kluis secret import -f - <<<$'NEW=1\nOFF=2'
 refused 3 NOT_FOUND value new
 
 # Export reproduces the imported data in every format, in files that only the owner can read.
-refused 0 'off is left out' kluis secret export -f out.env
+refused 10 'off is left out' kluis secret export -f out.env
 cmp app.env out.env
 refused 8 --force kluis secret export -f out.env
-is '' sh -c 'kluis secret export -f out.json --only-show-errors 2>&1'
+refused 10 'off is left out' kluis secret export -f out.json --only-show-errors
+refused 10 'off is left out' kluis secret copy --all --to-vault stage --dry-run
+refused 0 'off is left out' kluis exec -- true
+is '' sh -c 'kluis exec --only-show-errors -- true 2>&1'
+kluis secret delete -n off -o none
 is 'p@ss w0rd#1' jq -r .db_pass out.json
 is 'unchanged, unchanged, unchanged' results import -f out.json
 mkdir files && printf '\0\377\n' >files/tls.key && : >files/a_b
 is 'created, created' results import -d files --vault-name stage --prefix f-
+mkdir -p volume/..2040_01 && echo -n x >volume/..2040_01/k && ln -s ..2040_01 volume/..data && ln -s ..data/k volume/k
+is 'would create' results import -d volume --dry-run
+for other in 'touch volume/.hidden' 'mkdir volume/sub'; do
+    $other
+    refused 10 "${other#* } is left out" kluis secret import -d volume --dry-run
+    rm -d "${other#* }"
+done
 kluis secret export -d back/ --vault-name stage --prefix f-
 diff -r files back
 is $'600\n600\n700\n600' stat -c %a out.env out.json back back/tls.key
@@ -109,6 +120,7 @@ refused 2 'no program was given' kluis exec env
 printf '%s\r\n' 'url = //u:{{ secret db_pass | url }}@{{secret "stage/twin"}} {{ .Other }}' >in
 kluis template -f in --out-file conf
 refused 3 'standard input:2: lost' kluis template -f - --out-file conf --force <<<$'\n{{ secret lost }}'
+refused 7 'looks like a placeholder' kluis template -f - --out-file conf --force <<<'{{ secret db_pass }} {{ Secret db }}'
 is $'url = //u:p%40ss%20w0rd%231@db.local {{ .Other }}\r' cat conf
 is 600 stat -c %a conf
 
@@ -165,6 +177,8 @@ for _ in 1 2; do
     is written results import -f - <<<'{"name": "meta-off", "value": "x", "attributes": {"enabled": false}}'
 done
 is 'would create' results import -f - --dry-run <<<$'--- \nkind: Secret\nstringData: {marked: x}'
+refused 7 'no room for the tag' kluis secret import -f - < <(
+    jq -n '[{name: "a_b", value: "x", tags: ([range(15) | {key: tostring, value: ""}] | from_entries)}]')
 refused 2 'can only be imported' kluis secret export --format vault -f -
 
 # Import says which names it changes, and says nothing if it has changed and guessed nothing.
@@ -176,7 +190,7 @@ refused 0 'so Log--Microsoft.Net becomes Log--Microsoft-Net' \
 is '' said --format dotnet <<<'{"N": {"A": "x"}, "N:B": "y"}'
 is '' said --format kubernetes <<<$'kind: Secret\ntype: Opaque\nmetadata: {name: n}\nstringData: {n1: x}'
 is '' said <<<'{"n1": "x"}'
-refused 0 'the values under metadata are ignored' \
+refused 7 'the values under metadata cannot be imported' \
     kluis secret import -f - --dry-run <<<$'kind: Secret\nstringData: {n1: x}\nmetadata: {stringData: {n2: x}}'
 
 # A file's name says that it holds Java's properties. Export does not write a .env file under such a name.

@@ -180,9 +180,7 @@ TEST(az, base64_as_the_secret_says)
         {"--value 736563726574 --encoding hex", "--encoding hex", "secret", NULL},
         {"--value 736563726574 --encoding hex", "--encoding base64", "NzM2NTYzNzI2NTc0",
          "encoded as base64"},
-        {"--value pass! --content-type application/x-pkcs12", "--encoding base64",
-         "cGFzcyE=", "is marked as base64, but its value is not valid"},
-        {"--value pass! --tags file-encoding=base64", "", "pass!", "written byte for byte"},
+        {"--value pass! --tags file-encoding=base64", "--encoding utf-8", "pass!", NULL},
         {"--value pass! --tags file-encoding=latin1", "", "pass!", NULL},
         {"--value 'c2Vj cmV0' --encoding base64", "", "secret", NULL},
     };
@@ -200,6 +198,37 @@ TEST(az, base64_as_the_secret_says)
                        cases[i].download);
         r = done(&s, line, cases[i].err);
         CHECK_STR(r.out, cases[i].wanted);
+        run_free(&r);
+    }
+    stop(&s);
+}
+
+/* A value that is not what its mark says gives no file. */
+TEST(az, a_wrong_mark_stops_a_download)
+{
+    static const char *const cases[][3] = {
+        {"pass! --tags file-encoding=base64", "", "n: the value is not base64"},
+        {"pass! --content-type application/x-pkcs12", "--encoding base64",
+         "download --encoding utf-8"},
+        {"\xff --tags file-encoding=utf-16le", "", "the value is not UTF-8 text"},
+    };
+    struct stage s;
+    char line[300];
+
+    stage_start(&s, serve);
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        struct run r;
+
+        (void)snprintf(line, sizeof line, "secret set --vault-name t -n n -o none --value %s",
+                       cases[i][0]);
+        r = done(&s, line, NULL);
+        run_free(&r);
+        (void)snprintf(line, sizeof line, "secret download --vault-name t -n n --file - %s",
+                       cases[i][1]);
+        r = run(&s.env, line);
+        CHECK_EQ(r.code, KL_CLI_BAD_INPUT);
+        CHECK_EQ(r.out_len, 0);
+        CHECK(strstr(r.err, cases[i][2]) != NULL);
         run_free(&r);
     }
     stop(&s);

@@ -64,8 +64,9 @@ static void check_import(const struct import_case *c, int want_code, bool utf16)
     }
     (void)fputs(">", world.err);
     CHECK_EQ(fclose(world.err), 0);
+    code = code == KL_CLI_OK ? cli.shortfall : code;
     if (code != want_code || strstr(said, c->want) == NULL ||
-        (code != KL_CLI_OK && strstr(said, "hunter") != NULL)) {
+        (code == KL_CLI_BAD_INPUT && strstr(said, "hunter") != NULL)) {
         fail_msg("%.300s: exit %d, and no \"%s\" in: %s", c->file, code, c->want, said);
     }
     free(said);
@@ -84,7 +85,7 @@ static void check_accepted(const struct import_case *cases, size_t n)
 TEST(import, files_of_earlier_releases_keep_their_meaning)
 {
     static const struct import_case cases[] = {
-        {NULL, "{'name': 'a', 'value': 'b'}", "give --format azure\n<name=a;value=b;>"},
+        {"json", "{'name': 'a', 'value': 'b'}", "<name=a;value=b;>"},
         {NULL, "{'apiVersion': 'v1', 'kind': 'Secret'}", "<apiVersion=v1;kind=Secret;>"},
         {NULL, "{'data': 'x', 'request_id': 'r'}", "<data=x;request-id=r;>"},
         {NULL, "# kind: Secret\n---=1\nA='\nkind: Secret'", "<---=1;A=\nkind: Secret;>"},
@@ -109,8 +110,6 @@ TEST(import, azure_and_kluis)
         {NULL, "{'name': 'a', 'value': '1'}\n{'name': 'b', 'value': '2'}\n", "<a=1;b=2;>"},
         {NULL, "[{'name': 'a', 'value': '/wA=', 'valueEncoding': 'base64'}]", "<a=ff00;>"},
         {NULL, "[{'name': 'a', 'value': '41', 'valueEncoding': 'hex'}]", "<a=A;>"},
-        {NULL, RECORD "'managed': true}]", "a certificate; use kluis certificate import\n<>"},
-        {NULL, RECORD "'enabled': false}]", "the member enabled is ignored\n<a=hunter;>"},
         {"azure", "{'name': 'a', 'value': 'b'}", "<a=b;>"},
     };
 
@@ -128,8 +127,6 @@ TEST(import, vault_and_kubernetes)
          "<tls-key=ff00;e=;a=007;n=no;>"},
         {NULL, "# db\n---\n" SECRET "stringData:\n  a: |\n    1\n    2\n  b: 'null'\n---\n",
          "<a=1\n2\n;b=null;>"},
-        {NULL, "kind: ConfigMap\ndata: {a: b}\n---\n" SECRET "data: {c: MQ==}",
-         "ConfigMap without a name is left out: it is not a Kubernetes Secret\n<c=1;>"},
         {NULL, "apiVersion: v1\nitems:\n- kind: Secret\n  data: {a: MQ==}\nkind: List", "<a=1;>"},
         {NULL, "{'apiVersion': 'v1', 'kind': 'Secret', 'data': {'a': 'MQ=='}}", "<a=1;>"},
         {NULL, "{'apiVersion': 'v1', 'kind': 'SecretList', 'items': [{'data': {'a': ''}}]}",
@@ -212,41 +209,63 @@ TEST(import, properties_as_java_reads_them)
 TEST(import, a_guessed_format_is_named)
 {
     static const struct import_case cases[] = {
-        {NULL, "{'Name': 'db', 'Value': 'x', 'Tags': {'a': 'b'}}", "read as .NET settings"},
+        {NULL, "{'Name': 'db', 'Key': 'x', 'Tags': {'a': 'b'}}", "read as .NET settings"},
         {NULL, "{'secrets': [{'name': 'db', 'value': 'x'}]}", "--format dotnet omits this message"},
         {NULL, "{'A:B': 'x'}", "f: the format is guessed"},
         {NULL, KV "{'a': '1'}}", "--format vault omits this message\n<a=1;>"},
         {NULL, SECRET "data: {a: MQ==}", "--format kubernetes omits this message\n<a=1;>"},
         {NULL, RECORD "'tags': {}}]", "--format azure omits this message\n<a=hunter;>"},
-        {NULL, "{'Name': 'db', 'Value': 'x'}", "\"Name\" and \"Value\" become two secrets"},
-        {NULL, "{'Name': 'db', 'SecretString': 'x'}", "SecretString\n<Name=db;SecretString=x;>"},
+        {"json", "{'Name': 'db', 'SecretString': 'x'}", "<Name=db;SecretString=x;>"},
         {"dotnet", "{'ARN': 'a', 'SecretString': 'x', 'L': [1]}", "<ARN=a;SecretString=x;L--0=1;>"},
     };
 
     check_accepted(cases, COUNT(cases));
 }
 
+/* A part that has no value for its own program loses nothing. Any other gives the exit code 10. */
 TEST(import, an_ignored_member_is_named)
 {
-    static const struct import_case cases[] = {
-        {NULL, SECRET "data: {a: MQ==}\nstringdata: {b: x}",
-         "f, Secret db: the member stringdata is ignored\n<a=1;>"},
-        {NULL, SECRET "Data: {a: MQ==}\nstringData:\nb: x",
-         "member Data is ignored\nkluis: f, Secret db: the member b is ignored\n<>"},
+    static const struct import_case harmless[] = {
         {NULL, SECRET "data: {a: MQ==}\nstringData: {a: x}",
          "member 1 of data is ignored, because stringData has its name too\n<a=x;>"},
-        {NULL, "kind: List\nItems:\n- kind: Secret", "f, List: the member Items is ignored"},
-        {NULL, "kind: List\nitems: {kind: Secret}", "f, List: the member items is ignored"},
-        {NULL, KV "{'data': {'a': '1'}, 'metadata': {}, 'b': '2'}}", "member b is ignored\n<a=1;>"},
-        {NULL, KV "{'data': {'a': '1'}, 'metadata': {'custom_metadata': {'o': 'x'}}}}",
-         "the member custom_metadata is ignored\n<a=1;>"},
-        {"vault", "{'data': {'a': '1'}, 'b': '2'}", "f: the member b is ignored\n<a=1;>"},
-        {NULL, RECORD "'enabled': false, 'expires': 1}]",
-         "enabled is ignored\nkluis: f, secret 1: the member expires is ignored\n<a=hunter;>"},
         {NULL, "{'A': {'B': 1, 'C': []}}", "f: A--C is left out: it is empty\n<A--B=1;>"},
     };
+    static const struct import_case partial[] = {
+        {NULL, RECORD "'managed': true}]", "a certificate; use kluis certificate import\n<>"},
+        {NULL, "kind: ConfigMap\ndata: {a: b}\n---\n" SECRET "data: {c: MQ==}",
+         "ConfigMap without a name is left out: it is not a Kubernetes Secret; remove it from the "
+         "input\n<c=1;>"},
+        {NULL, KV "{'data': {'a': '1'}, 'metadata': {'custom_metadata': {'o': 'x'}}}}",
+         "set-attributes, or remove it from the input\n<a=1;>"},
+    };
 
-    check_accepted(cases, COUNT(cases));
+    check_accepted(harmless, COUNT(harmless));
+    for (size_t i = 0; i < COUNT(partial); i++) {
+        check_import(&partial[i], KL_CLI_PARTIAL, false);
+    }
+}
+
+TEST(import, a_part_that_would_be_misread_is_refused)
+{
+    static const struct import_case cases[] = {
+        {NULL, SECRET "data: {a: MQ==}\nstringdata: {b: hunter}",
+         "f, Secret db: the member stringdata cannot be imported"},
+        {NULL, SECRET "stringData:\nb: hunter", "the member b cannot"},
+        {NULL, "kind: List\nItems:\n- kind: Secret", "f, List: the member Items cannot"},
+        {NULL, "kind: List\nitems: {kind: Secret}", "f, List: the member items cannot"},
+        {NULL, KV "{'data': {'a': '1'}, 'metadata': {}, 'b': 'hunter'}}", "member b cannot"},
+        {"vault", "{'data': {'a': '1'}, 'b': 'hunter'}", "f: the member b cannot"},
+        {NULL, RECORD "'enabled': false}]", "f, secret 1: the member enabled cannot"},
+        {NULL, RECORD "'attributes': {'exp': 0}}]", "must be later"},
+        {NULL, "{'Name': 'db', 'Value': 'hunter'}", "for two, give --format json"},
+        {NULL, "{'Name': 'db', 'Value': 'hunter', 'Tags': {'a': 'b'}}", "give --format dotnet"},
+        {NULL, "name: db\nvalue: hunter", "for two, give --format yaml"},
+        {NULL, "{'Name': 'db', 'SecretString': 'hunter'}", "one secret of AWS Secrets Manager"},
+    };
+
+    for (size_t i = 0; i < COUNT(cases); i++) {
+        check_import(&cases[i], KL_CLI_BAD_INPUT, false);
+    }
 }
 
 TEST(import, refusals)

@@ -367,8 +367,11 @@ TEST(items, templates)
     static const struct {
         const char *text, *value, *want, *why;
     } cases[] = {
-        {"{{{secret a}}} {{ secret team/A }} {{ secrets }}", "{{ secret b }}",
-         "{{{ secret b }}} {{ secret b }} {{ secrets }}", NULL},
+        {"{{{secret a}}} {{ secret team/A }} {{ other }}", "{{ secret b }}",
+         "{{{ secret b }}} {{ secret b }} {{ other }}", NULL},
+        {"{{ literal \"{{\" }} secret a }} {{literal \"{\"}}secret a} {{ literal a }}{{ secret a "
+         "}}",
+         "1", "{{ secret a }} {secret a} {{ literal a }}1", NULL},
         {"{{ secret a | json }}", "\"\n\x7f", "\"\\\"\\n\\u007f\"", NULL},
         {"{{ secret a | shell }}", "a'$b", "'a'\\''$b'", NULL},
         {"{{ secret a | xml }}", "<&", "&#60;&#38;", NULL},
@@ -419,24 +422,22 @@ TEST(items, templates)
     }
 }
 
-/* Returns true if a template's second line causes a warning. The line must be copied unchanged. */
+/* Returns true if a template's second line is refused. Any other line must be copied unchanged. */
 static bool is_doubted(const char *line)
 {
     struct desk *d = desk_new();
     const char *text = kl_cli_format(&d->cli, "hunter\n%s hunter", line);
-    bool doubted;
+    const int code = kl_cli_template_walk(&d->cli, "f", text, &d->items, NULL);
 
-    CHECK_EQ(kl_cli_template_walk(&d->cli, "f", text, &d->items, NULL), KL_CLI_OK);
-    CHECK_EQ(kl_cli_template_walk(&d->cli, "f", text, &d->items, &d->out), KL_CLI_OK);
-    CHECK_STR(output(d), text);
-    CHECK_EQ(fflush(d->world.err), 0);
-    doubted = d->said_len != 0;
-    if (doubted) {
-        CHECK_STR(d->said, "kluis: f:2: this text looks like a placeholder, but is copied "
-                           "unchanged; write {{ secret NAME }} to insert a secret\n");
+    if (code == KL_CLI_OK) {
+        CHECK_EQ(kl_cli_template_walk(&d->cli, "f", text, &d->items, &d->out), KL_CLI_OK);
+        CHECK_STR(output(d), text);
+        check_warned(d, text, false);
+    } else {
+        check_refused(d, code, "f:2: this text looks like a placeholder");
     }
     desk_free(d);
-    return doubted;
+    return code != KL_CLI_OK;
 }
 
 TEST(items, mistyped_placeholders)
@@ -469,12 +470,12 @@ TEST(items, mistyped_placeholders)
 
     for (size_t i = 0; i < COUNT(mistyped); i++) {
         if (!is_doubted(mistyped[i])) {
-            fail_msg("no warning for %s", mistyped[i]);
+            fail_msg("no refusal of %s", mistyped[i]);
         }
     }
     for (size_t i = 0; i < COUNT(foreign); i++) {
         if (is_doubted(foreign[i])) {
-            fail_msg("a warning for %s", foreign[i]);
+            fail_msg("a refusal of %s", foreign[i]);
         }
     }
 }
@@ -532,6 +533,29 @@ TEST(items, broken_off)
     run_free(&r);
     stage_stop(&s);
     desk_free(d);
+}
+
+static void lists_no_versions(struct fake_call *c)
+{
+    if (strcmp(c->call->method, "/kluis.v1.Secrets/Get") == 0) {
+        fake_serve(c);
+    } else {
+        fake_status(c, KL_INTERNAL);
+    }
+}
+
+/* The program does not start if a variable may be missing. */
+TEST(items, exec_needs_the_spellings)
+{
+    struct stage s;
+    struct run r;
+
+    stage_start(&s, lists_no_versions);
+    r = run(&s.env, "exec --vault-name team --secrets db -- /nowhere");
+    CHECK_EQ(r.code, kl_cli_exit_of(KLUIS_INTERNAL));
+    CHECK(strstr(r.err, "--secrets VARIABLE=NAME") != NULL);
+    run_free(&r);
+    stage_stop(&s);
 }
 
 static void busy_at_first(struct fake_call *c)
