@@ -9,7 +9,7 @@
 #include <limits.h>
 #include <openssl/bio.h>
 
-enum { PEM_FILE_MAX = 64 << 20, PART = 4096, UTF16_MARK_LEN = 2, DOS_END_OF_FILE = 0x1a };
+enum { PEM_FILE_MAX = 64 << 20, PART = 4096, DOS_END_OF_FILE = 0x1a };
 
 struct kl_text_mark kl_text_mark(struct kl_bytes file)
 {
@@ -31,7 +31,7 @@ bool kl_text_is_wide(struct kl_bytes file)
     while (file.len != 0 && file.ptr[file.len - 1] == 0) {
         file.len--;
     }
-    return kl_text_mark(file).len == UTF16_MARK_LEN ||
+    return kl_text_mark(file).len == KL_UTF16_MARK_LEN ||
            (file.len != 0 && memchr(file.ptr, 0, file.len) != NULL);
 }
 
@@ -68,7 +68,7 @@ bool kl_text_exact(struct kl_bytes file, char *out, size_t *len)
 {
     const struct kl_text_mark mark = kl_text_mark(file);
 
-    if (mark.len == UTF16_MARK_LEN) {
+    if (mark.len == KL_UTF16_MARK_LEN) {
         *len = kl_text_room(file.len) - 1;
         return kl_text_convert(mark.encoding, "utf-8",
                                kl_bytes_of(file.ptr + mark.len, file.len - mark.len), out, len);

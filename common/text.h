@@ -10,6 +10,8 @@
 /* The end of a message about a file for which kl_text_is_wide() is true. */
 #define KL_TEXT_WIDE "is saved as UTF-16 or has NUL bytes; save it as UTF-8"
 
+enum { KL_UTF16_MARK_LEN = 2 };
+
 /* A byte order mark. */
 struct kl_text_mark {
     const char *encoding; /* "utf-8", "utf-16le" or "utf-16be" */

@@ -3,6 +3,8 @@
 
 #include "common/text.h"
 
+#include <openssl/bio.h>
+
 enum { PEM_LINE = 64 };
 
 bool kl_cli_skip(const char **p, const char *word)
@@ -73,7 +75,7 @@ int kl_cli_saved_text(struct kl_cli *cli, const char *path, struct kl_bytes file
 static void skip_wrapping(const char **p)
 {
     do {
-        *p += strspn(*p, " \t\n\"',;>");
+        *p += strspn(*p, " \t\n\"',;>\xa0"); /* 0xa0 is a no-break space from UTF-16. */
     } while (kl_cli_skip(p, "\\n") || kl_cli_skip(p, "\\r") || kl_cli_skip(p, KL_CLI_NBSP));
 }
 
@@ -127,9 +129,31 @@ static bool copy_block(const char **p, struct kl_buf *to)
     return copy_boundary(p, "-----END ", to);
 }
 
+/* Returns the text of a PEM file, or NULL. A file that has a mark of UTF-16 may be joined from parts
+ * in several encodings, and decoding it as a whole would lose some of them. */
+static const char *pem_text(struct kl_cli *cli, struct kl_bytes file)
+{
+    size_t n = 0;
+    char *text;
+    BIO *pem;
+
+    while (n < file.len &&
+           kl_text_mark(kl_bytes_of(file.ptr + n, file.len - n)).len != KL_UTF16_MARK_LEN) {
+        n++;
+    }
+    if (n == file.len) {
+        return kl_cli_text_of(cli, file);
+    }
+    pem = kl_cli_must(kl_pem_from_text(file));
+    text = kl_cli_alloc(cli, file.len + 1);
+    (void)BIO_read_ex(pem, text, file.len, &n);
+    BIO_free(pem);
+    return text;
+}
+
 struct kl_bytes kl_cli_saved_pem(struct kl_cli *cli, struct kl_bytes file)
 {
-    const char *p = kl_cli_text_of(cli, file);
+    const char *p = pem_text(cli, file);
     struct kl_buf pem = KL_BUF(SIZE_MAX);
     /* A JSON Web Key is returned unchanged, even if it contains PEM text. */
     bool whole = p != NULL && strstr(p, "\"kty\"") == NULL;

@@ -357,6 +357,19 @@ TEST(items, pem)
         CHECK_STR((const char *)kl_cli_saved_pem(&d->cli, file).ptr, want);
     }
     CHECK(kl_cli_saved_pem(&d->cli, cut).ptr == cut.ptr);
+    /* No part is lost from files that were joined, whatever their encodings. */
+    for (size_t i = 0; i < SAVINGS_N * SAVINGS_N; i++) {
+        const char *text = kl_cli_format(&d->cli, "%s" KL_CLI_NBSP "%s", "-----BEGIN X-----\n",
+                                         want + strlen("-----BEGIN X-----\n"));
+        const struct kl_bytes parts[] = {saved(d, text, i / SAVINGS_N),
+                                         saved(d, want, i % SAVINGS_N)};
+
+        kl_buf_clear(&d->out);
+        kl_cli_add(&d->out, parts[0].ptr, parts[0].len);
+        kl_cli_add(&d->out, parts[1].ptr, parts[1].len);
+        CHECK(kl_bytes_eq(kl_cli_saved_pem(&d->cli, kl_buf_bytes(&d->out)),
+                          kl_bytes_str(kl_cli_format(&d->cli, "%s%s", want, want))));
+    }
     desk_free(d);
 }
 
