@@ -139,26 +139,33 @@ char *kl_text_setting(char *text)
 
 /* ---------------------------------------------------------------- PEM */
 
-/* Reduces a PEM text to plain lines, in place, and returns them in a BIO. PEM is ASCII, so dropping
- * the zero bytes decodes UTF-16 of either byte order, wherever it starts. */
-static BIO *pem_of(struct kl_buf *text)
+/* PEM is ASCII, so dropping the zero bytes decodes UTF-16 of either byte order, wherever it
+ * starts. */
+size_t kl_pem_reduce(uint8_t *text, size_t len)
 {
-    BIO *pem = text->len > INT_MAX ? NULL : BIO_new(BIO_s_mem());
     size_t n = 0;
 
-    for (size_t i = 0; i < text->len;) {
-        const size_t mark = kl_text_mark(kl_bytes_of(text->ptr + i, text->len - i)).len;
+    for (size_t i = 0; i < len;) {
+        const size_t mark = kl_text_mark(kl_bytes_of(text + i, len - i)).len;
 
         /* Like OpenSSL, ignore what trails a line. CR CR LF must not become an empty line. */
-        while (text->ptr[i] == '\n' && n != 0 && strchr("\r \t", text->ptr[n - 1]) != NULL) {
+        while (text[i] == '\n' && n != 0 && strchr("\r \t", text[n - 1]) != NULL) {
             n--;
         }
-        if (mark == 0 && text->ptr[i] != 0) {
-            text->ptr[n++] = text->ptr[i];
+        if (mark == 0 && text[i] != 0) {
+            text[n++] = text[i];
         }
         i += mark == 0 ? 1 : mark;
     }
-    n = unify_line_ends(text->ptr, n);
+    return unify_line_ends(text, n);
+}
+
+/* Reduces a PEM text to plain lines, in place, and returns them in a BIO. */
+static BIO *pem_of(struct kl_buf *text)
+{
+    BIO *pem = text->len > INT_MAX ? NULL : BIO_new(BIO_s_mem());
+    const size_t n = kl_pem_reduce(text->ptr, text->len);
+
     if (pem != NULL && n != 0 && BIO_write(pem, text->ptr, (int)n) != (int)n) {
         BIO_free(pem);
         return NULL;

@@ -52,9 +52,11 @@ char *kl_text_setting(char *text);
 /* Appends the text as one word for a POSIX shell, in single quotes if it needs them. */
 KL_MUST_USE enum kl_status kl_text_put_shell_word(struct kl_buf *out, const char *text);
 
-/* Returns a memory BIO with the lines of a PEM text, or NULL if memory runs out. Each part of the
- * text may have a byte order mark, be in UTF-16, and have any line ends, because such files are
- * often joined together. BIO_free() wipes the copy. */
+/* Reduces a PEM text to plain lines, in place, and returns their length. Each part of the text may
+ * have a byte order mark, be in UTF-16, and have any line ends, because such files are often joined
+ * together. */
+size_t kl_pem_reduce(uint8_t *text, size_t len);
+/* Returns a memory BIO with those lines, or NULL if memory runs out. BIO_free() wipes the copy. */
 BIO *kl_pem_from_text(struct kl_bytes text);
 /* Does the same for the result of kl_os_open_bio(), which it frees. The file may have up to 64 MiB.
  * Returns NULL with errno set, also if `file` is NULL. */

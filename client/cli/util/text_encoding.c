@@ -3,8 +3,6 @@
 
 #include "common/text.h"
 
-#include <openssl/bio.h>
-
 enum { PEM_LINE = 64 };
 
 bool kl_cli_skip(const char **p, const char *word)
@@ -135,7 +133,6 @@ static const char *pem_text(struct kl_cli *cli, struct kl_bytes file)
 {
     size_t n = 0;
     char *text;
-    BIO *pem;
 
     while (n < file.len &&
            kl_text_mark(kl_bytes_of(file.ptr + n, file.len - n)).len != KL_UTF16_MARK_LEN) {
@@ -144,10 +141,8 @@ static const char *pem_text(struct kl_cli *cli, struct kl_bytes file)
     if (n == file.len) {
         return kl_cli_text_of(cli, file);
     }
-    pem = kl_cli_must(kl_pem_from_text(file));
-    text = kl_cli_alloc(cli, file.len + 1);
-    (void)BIO_read_ex(pem, text, file.len, &n);
-    BIO_free(pem);
+    text = kl_cli_copy_text(cli, (const char *)file.ptr, file.len);
+    text[kl_pem_reduce((uint8_t *)text, file.len)] = '\0';
     return text;
 }
 
