@@ -3,7 +3,8 @@
  * one member for each secret, or one of the formats of formats.h.
  *
  * Without --format, a valid .env file and a JSON object of plain values always have that meaning.
- * The other formats are recognised only in files that are neither.
+ * The other formats are recognised only in files that are neither, except that Java's properties
+ * are recognised by the file's name.
  */
 #include "client/cli/bulk/formats.h"
 #include "client/cli/objects/objects.h"
@@ -12,10 +13,6 @@
 #include "common/alloc.h"
 
 #include <strings.h>
-
-#define AWS_ADVICE                                                                                 \
-    "describes one secret of AWS Secrets Manager; store its value with kluis secret set, or "      \
-    "import the JSON object in its SecretString"
 
 /* Describes a JSON syntax error. Jansson's own message is not used, because it quotes the file and
  * could reveal a secret. */
@@ -76,45 +73,42 @@ int kl_cli_member_add(struct kl_cli *cli, const char *place, const char *key, co
     return code == KL_CLI_OK ? kl_cli_items_add(cli, items, &item) : code;
 }
 
-void kl_cli_warn_of_unread(struct kl_cli *cli, const char *place, struct kl_json_reader *reader,
-                           const json_t *root)
+int kl_cli_refuse_unread(struct kl_cli *cli, const char *place, struct kl_json_reader *reader,
+                         const json_t *root)
 {
-    enum { WARNINGS_MAX = 20 };
     struct kl_json_unread unread;
 
-    for (unsigned n = 0; kl_json_unread(reader, root, &unread); n++) {
-        if (n == WARNINGS_MAX) {
-            (void)kl_cli_complain(cli, KL_CLI_OK, "%s: further members are ignored", place);
-            return;
-        }
-        (void)kl_cli_complain(cli, KL_CLI_OK, "%s: the member %s is ignored", place, unread.path);
-        /* The cast is safe, because every caller owns the document. */
-        kl_cli_put((json_t *)(uintptr_t)unread.object, unread.name, json_null());
-    }
+    return kl_json_unread(reader, root, &unread)
+               ? kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                                 "%s: the member %s cannot be imported; correct its name or its "
+                                 "place, or remove it",
+                                 place, unread.path)
+               : KL_CLI_OK;
 }
 
-/* Returns true if `all` has the members of one secret that AWS Secrets Manager has printed. */
-static bool is_from_aws(const json_t *all)
-{
-    return json_object_get(all, "ARN") != NULL && (json_object_get(all, "SecretString") != NULL ||
-                                                   json_object_get(all, "SecretBinary") != NULL);
-}
-
-/* Warns if an object of plain values seems to describe one secret. */
-static void warn_of_one_secret(struct kl_cli *cli, const char *path, const json_t *all)
+/* Refuses an object that seems to describe one secret, and whose members would each become one.
+ * `word` is the --format that imports them. */
+static int refuse_one_secret(struct kl_cli *cli, const char *path, const json_t *all,
+                             const char *word)
 {
     const char *name = kl_json_key(all, "name");
     const char *value = kl_json_key(all, "value");
 
     if (name != NULL && value != NULL) {
-        (void)kl_cli_complain(cli, KL_CLI_OK,
-                              "%s: \"%s\" and \"%s\" become two secrets; if the file describes "
-                              "one secret, give --format azure",
-                              path, name, value);
-    } else if (is_from_aws(all) || (name != NULL && kl_json_key(all, "SecretString") != NULL)) {
-        (void)kl_cli_complain(cli, KL_CLI_OK,
-                              "%s: each member becomes a secret, but the file " AWS_ADVICE, path);
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                               "%s: \"%s\" and \"%s\" may be one secret or two; for two, give "
+                               "--format %s, and for one in JSON, --format azure",
+                               path, name, value, word);
     }
+    if ((name != NULL || json_object_get(all, "ARN") != NULL) &&
+        (kl_json_key(all, "SecretString") != NULL || kl_json_key(all, "SecretBinary") != NULL)) {
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                               "%s describes one secret of AWS Secrets Manager; store its value "
+                               "with kluis secret set, import the JSON object in its SecretString, "
+                               "or give --format %s to import each member",
+                               path, word);
+    }
+    return KL_CLI_OK;
 }
 
 static int read_members(struct kl_cli *cli, const char *path, json_t *all,
@@ -127,15 +121,12 @@ static int read_members(struct kl_cli *cli, const char *path, json_t *all,
         code = kl_cli_member_add(cli, kl_cli_format(cli, "%s, member %zu", path, items->n + 1),
                                  json_object_iter_key(at), json_object_iter_value(at), items);
     }
-    if (code == KL_CLI_OK && !cli->args.given[KL_OPT_FORM]) {
-        warn_of_one_secret(cli, path, all);
-    }
     return code;
 }
 
 /* ---------------------------------------------------------------- choosing the format */
 
-enum format { GUESS, ENV, MEMBERS, RECORDS, VAULT, KUBERNETES, DOTNET };
+enum format { GUESS, ENV, MEMBERS, RECORDS, VAULT, KUBERNETES, DOTNET, YAML, PROPERTIES };
 
 static enum format format_given(const struct kl_cli *cli)
 {
@@ -144,7 +135,7 @@ static enum format format_given(const struct kl_cli *cli)
         enum format format;
     } words[] = {{"env", ENV},       {"json", MEMBERS}, {"kluis", RECORDS},
                  {"azure", RECORDS}, {"vault", VAULT},  {"kubernetes", KUBERNETES},
-                 {"dotnet", DOTNET}};
+                 {"dotnet", DOTNET}, {"yaml", YAML},    {"properties", PROPERTIES}};
 
     for (size_t i = 0; cli->args.given[KL_OPT_FORM] && i < sizeof words / sizeof words[0]; i++) {
         if (strcasecmp(cli->args.text[KL_OPT_FORM], words[i].word) == 0) {
@@ -171,8 +162,8 @@ static bool is_json(const char *text)
     return text[strspn(text, " \t\n[")] == '{';
 }
 
-/* Returns true if the first line after the comments is YAML that no .env file can contain, and the
- * file's name or a "kind" confirms the format. */
+/* Returns true if the first line after the comments is YAML that no .env file can contain, or is
+ * neither KEY=VALUE nor JSON in a file whose name says YAML. */
 static bool is_yaml(const char *path, const char *text)
 {
     const char *p = text + strspn(text, " \t\n");
@@ -182,14 +173,30 @@ static bool is_yaml(const char *path, const char *text)
         p += strcspn(p, "\n");
         p += strspn(p, " \t\n");
     }
-    n = strspn(p, KL_CLI_ALPHANUMERIC "_.-\"'");
-    if (!(n != 0 && p[n] == ':' && strchr(" \n", p[n + 1]) != NULL) &&
-        strncmp(p, "---\n", 4) != 0 && strncmp(p, "--- #", 5) != 0 &&
-        strncmp(p, "--- \n", 5) != 0 && strncmp(p, "%YAML", 5) != 0) {
-        return false;
+    if ((has_extension(path, "yaml") || has_extension(path, "yml")) && !is_json(text) &&
+        p[strcspn(p, "=\n")] != '=') {
+        return true;
     }
-    return strstr(text, "kind:") != NULL || has_extension(path, "yaml") ||
-           has_extension(path, "yml");
+    n = strspn(p, KL_CLI_ALPHANUMERIC "_.-\"'");
+    n += strspn(p + n, " \t");
+    return (n != 0 && p[n] == ':' && strchr(" \t\n", p[n + 1]) != NULL) ||
+           strncmp(p, "---\n", 4) == 0 || strncmp(p, "--- #", 5) == 0 ||
+           strncmp(p, "--- \n", 5) == 0 || strncmp(p, "%YAML", 5) == 0;
+}
+
+/* Returns the format of a list of YAML documents. A flat file may have the name "kind" too. */
+static enum format format_of_yaml(const json_t *all)
+{
+    for (size_t i = 0; i < json_array_size(all); i++) {
+        const json_t *one = json_array_get(all, i);
+        const char *kind = kl_cli_get_text(one, "kind");
+
+        if (kl_cli_is_kubernetes(one) || strcmp(kind, "Secret") == 0 || strcmp(kind, "List") == 0 ||
+            strcmp(kind, "SecretList") == 0) {
+            return KUBERNETES;
+        }
+    }
+    return YAML;
 }
 
 /* Returns the format of a JSON document, or GUESS if it could have several. */
@@ -288,22 +295,29 @@ static json_t *load_json(struct kl_cli *cli, const char *text, enum format *form
     return all;
 }
 
-/* Says which format was guessed, unless it is the plain object that needs no interpretation.
- * Refuses a file that is known not to be the .NET settings for which it would be taken. */
+/* Says which format was guessed, unless it is a plain object that needs no interpretation. Refuses a
+ * file that does not seem to be the collection of values for which it would be taken. */
 static int report_guess(struct kl_cli *cli, const char *path, const json_t *all, enum format format)
 {
     static const struct {
         const char *what, *word;
-    } guesses[] = {[RECORDS] = {"secrets with their metadata", "azure"},
+    } guesses[] = {[MEMBERS] = {NULL, "json"},
+                   [YAML] = {NULL, "yaml"},
+                   [RECORDS] = {"secrets with their metadata", "azure"},
                    [VAULT] = {"the output of vault kv get", "vault"},
                    [KUBERNETES] = {"Kubernetes Secrets", "kubernetes"},
                    [DOTNET] = {".NET settings, with one secret for each value in it", "dotnet"}};
+    int code = KL_CLI_OK;
 
-    if (cli->args.given[KL_OPT_FORM] || guesses[format].what == NULL) {
+    if (cli->args.given[KL_OPT_FORM]) {
         return KL_CLI_OK;
     }
-    if (format == DOTNET && is_from_aws(all)) {
-        return kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s " AWS_ADVICE, path);
+    if (format == MEMBERS || format == DOTNET || format == YAML) {
+        code = refuse_one_secret(cli, path, format == YAML ? json_array_get(all, 0) : all,
+                                 guesses[format].word);
+    }
+    if (code != KL_CLI_OK || guesses[format].what == NULL) {
+        return code;
     }
     return kl_cli_complain(cli, KL_CLI_OK,
                            "%s: the format is guessed, and the file is read as %s; if that is "
@@ -311,11 +325,16 @@ static int report_guess(struct kl_cli *cli, const char *path, const json_t *all,
                            path, guesses[format].what, guesses[format].word);
 }
 
-static int read_document(struct kl_cli *cli, const char *path, json_t *all, enum format format,
-                         struct kl_cli_items *items)
+static int read_document(struct kl_cli *cli, const char *path, const char *text, json_t *all,
+                         enum format format, struct kl_cli_items *items)
 {
-    if (json_object_get(json_object_get(all, "sops"), "mac") != NULL) {
+    const json_t *first = format == YAML ? json_array_get(all, 0) : all;
+
+    if (json_object_get(json_object_get(first, "sops"), "mac") != NULL) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT, KL_CLI_SOPS_MESSAGE, path);
+    }
+    if (format == YAML) {
+        return kl_cli_yaml_read(cli, path, text, items);
     }
     if (format == GUESS) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
@@ -361,9 +380,14 @@ int kl_cli_form_read(struct kl_cli *cli, const char *path, struct kl_bytes file,
     if (code != KL_CLI_OK) {
         return code;
     }
-    if (format == KUBERNETES ? !is_json(text) : format == GUESS && is_yaml(path, text)) {
-        format = KUBERNETES;
+    if (format == PROPERTIES || (format == GUESS && has_extension(path, "properties"))) {
+        *form = KL_FORM_ENV;
+        return kl_cli_properties_read(cli, path, text, items);
+    }
+    if (format == YAML || (format == KUBERNETES && !is_json(text)) ||
+        (format == GUESS && is_yaml(path, text))) {
         code = kl_cli_yaml_load(cli, path, text, &all);
+        format = format == GUESS ? format_of_yaml(all) : format;
     } else if (format == ENV ||
                (format == GUESS && !is_json(text) && !has_extension(path, "json"))) {
         *form = KL_FORM_ENV;
@@ -375,7 +399,7 @@ int kl_cli_form_read(struct kl_cli *cli, const char *path, struct kl_bytes file,
     kl_wipe(&error, sizeof error);
     *form = format == RECORDS ? KL_FORM_RECORDS : KL_FORM_JSON;
     code = code == KL_CLI_OK ? report_guess(cli, path, all, format) : code;
-    code = code == KL_CLI_OK ? read_document(cli, path, all, format, items) : code;
+    code = code == KL_CLI_OK ? read_document(cli, path, text, all, format, items) : code;
     json_decref(all);
     return code;
 }

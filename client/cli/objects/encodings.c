@@ -8,6 +8,7 @@
  */
 #include "client/cli/objects/objects.h"
 #include "client/cli/util/util.h"
+#include "common/text.h"
 
 #include <string.h>
 #include <strings.h>
@@ -64,24 +65,20 @@ static bool is_ascii(struct kl_bytes text)
     return i == text.len;
 }
 
-static bool begins(struct kl_bytes text, const char *with)
-{
-    return text.len >= strlen(with) && memcmp(text.ptr, with, strlen(with)) == 0; /* not secret */
-}
-
 /* Warns if the file starts with a byte order mark, which would be an invisible part of the
  * value. */
 static void warn_of_mark(struct kl_cli *cli, struct kl_bytes file)
 {
-    bool big = begins(file, "\xfe\xff");
+    const struct kl_text_mark mark = kl_text_mark(file);
+    const enum encoding marked = mark.len == 0 ? PLAIN : encoding_of(mark.encoding);
     struct kl_bytes text;
 
-    if ((big || begins(file, "\xff\xfe")) && kl_cli_from_utf16(cli, file, big, &text)) {
+    if (marked > UTF8 && kl_cli_plain_text(cli, file, &text)) {
         (void)kl_cli_complain(cli, KL_CLI_OK,
                               "the file looks like UTF-16 and is stored byte for byte; use "
                               "--encoding %s to store its text as UTF-8",
-                              encodings[big ? UTF16BE : UTF16LE].name);
-    } else if (begins(file, "\xef\xbb\xbf")) {
+                              mark.encoding);
+    } else if (marked == UTF8) {
         (void)kl_cli_complain(cli, KL_CLI_OK,
                               "the stored value begins with the byte order mark of the file; "
                               "programs that read the secret may not expect it");
@@ -90,12 +87,18 @@ static void warn_of_mark(struct kl_cli *cli, struct kl_bytes file)
 
 /* Converts UTF-16 to UTF-8 and drops the byte order mark. Fails if the mark has the other byte
  * order. */
-static bool text_of_utf16(struct kl_cli *cli, struct kl_bytes file, bool big, struct kl_bytes *out)
+static bool text_of_utf16(struct kl_cli *cli, struct kl_bytes file, enum encoding encoding,
+                          struct kl_bytes *out)
 {
-    size_t mark = begins(file, big ? "\xfe\xff" : "\xff\xfe") ? 2 : 0;
+    const enum encoding marked = encoding_of(kl_text_mark(file).encoding);
+    char *text;
 
-    return !begins(file, big ? "\xff\xfe" : "\xfe\xff") &&
-           kl_cli_from_utf16(cli, kl_bytes_of(file.ptr + mark, file.len - mark), big, out);
+    if (marked != UTF8) {
+        return marked == encoding && kl_cli_plain_text(cli, file, out);
+    }
+    text = kl_cli_alloc(cli, kl_text_room(file.len));
+    *out = kl_bytes_of(text, kl_text_room(file.len));
+    return kl_text_convert(encodings[encoding].name, "utf-8", file, text, &out->len);
 }
 
 static bool value_of(struct kl_cli *cli, enum encoding encoding, struct kl_bytes file,
@@ -109,7 +112,7 @@ static bool value_of(struct kl_cli *cli, enum encoding encoding, struct kl_bytes
         return is_ascii(file);
     case UTF16LE:
     case UTF16BE:
-        return text_of_utf16(cli, file, encoding == UTF16BE, value);
+        return text_of_utf16(cli, file, encoding, value);
     case BASE64:
     case HEX:
         *value = encode(cli, encoding, file);
@@ -197,43 +200,33 @@ static bool is_pkcs12(const struct kluis_secret *secret)
            strcasecmp(secret->content_type, "application/pkcs12") == 0;
 }
 
-/* Decodes the value if the secret is marked as base64 or hex and is valid in that encoding.
- * Otherwise warns, and encodes the value if --encoding was given. */
-static void decode_or_encode(struct kl_cli *cli, const struct kluis_secret *secret,
+/* Encodes the value if --encoding names another encoding than the secret's own, and otherwise
+ * decodes it. Returns false if the value is not valid in the secret's own encoding. */
+static bool decode_or_encode(struct kl_cli *cli, const struct kluis_secret *secret,
                              enum encoding encoding, struct kl_bytes *file)
 {
-    struct kl_bytes value = kl_bytes_of(secret->value, secret->value_len);
-    bool asked = cli->args.given[KL_OPT_ENCODING];
-    const char *name = encodings[encoding].name;
-    bool said = encoding_of(kl_cli_tag_of(secret, KL_CLI_ENCODING_TAG)) == encoding;
+    const char *tag = kl_cli_tag_of(secret, KL_CLI_ENCODING_TAG);
 
-    said |= kl_cli_tag_of(secret, KL_CLI_ENCODING_TAG) == NULL && encoding == BASE64 &&
-            is_pkcs12(secret);
-    if (said && decode(cli, encoding, value, file)) {
-        return;
+    if (!cli->args.given[KL_OPT_ENCODING] || encoding_of(tag) == encoding ||
+        (tag == NULL && encoding == BASE64 && is_pkcs12(secret))) {
+        return decode(cli, encoding, *file, file);
     }
-    if (asked) {
-        *file = encode(cli, encoding, value);
-        (void)kl_cli_complain(
-            cli, KL_CLI_OK,
-            said ? "the secret is marked as %s, but its value is not valid in that encoding; the "
-                   "value is encoded as %s instead of being decoded"
-                 : "the secret is not marked as %s, so its value is encoded as %s instead of being "
-                   "decoded",
-            name, name);
-    } else {
-        (void)kl_cli_complain(cli, KL_CLI_OK,
-                              "the value is not valid %s, although the tag %s names that encoding; "
-                              "it is written byte for byte",
-                              name, KL_CLI_ENCODING_TAG);
-    }
+    *file = encode(cli, encoding, *file);
+    (void)kl_cli_complain(
+        cli, KL_CLI_OK,
+        "the secret is not marked as %s, so its value is encoded as %s instead of "
+        "being decoded",
+        encodings[encoding].name, encodings[encoding].name);
+    return true;
 }
 
-int kl_cli_value_file(struct kl_cli *cli, const struct kluis_secret *secret, struct kl_bytes *file)
+const char *kl_cli_value_convert(struct kl_cli *cli, const struct kluis_secret *secret,
+                                 struct kl_bytes *file)
 {
     const char *asked = cli->args.text[KL_OPT_ENCODING];
     enum encoding encoding =
         encoding_of(asked == NULL ? kl_cli_tag_of(secret, KL_CLI_ENCODING_TAG) : asked);
+    bool valid = true;
 
     if (asked == NULL && secret->managed && is_pkcs12(secret)) {
         /* Decode a certificate's secret, so that the result is a binary PKCS#12 file. */
@@ -242,16 +235,26 @@ int kl_cli_value_file(struct kl_cli *cli, const struct kluis_secret *secret, str
 
     *file = kl_bytes_of(secret->value, secret->value_len);
     if (encoding == BASE64 || encoding == HEX) {
-        decode_or_encode(cli, secret, encoding, file);
+        valid = decode_or_encode(cli, secret, encoding, file);
     } else if (encoding == UTF16LE || encoding == UTF16BE) {
-        if (kl_cli_utf8(secret->value, secret->value_len)) {
-            *file = kl_cli_to_utf16(cli, *file, encoding == UTF16BE);
-        } else if (asked != NULL) {
-            return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
-                                   "the value is not UTF-8 text, so it cannot be converted to %s; "
-                                   "omit --encoding to write it byte for byte",
-                                   asked);
-        }
+        *file = kl_cli_to_utf16(cli, *file, encoding == UTF16BE);
+        valid = file->len != 0;
     }
-    return KL_CLI_OK;
+    return valid ? NULL : encodings[encoding].name;
+}
+
+int kl_cli_value_file(struct kl_cli *cli, const struct kluis_secret *secret, struct kl_bytes *file)
+{
+    const char *name = kl_cli_value_convert(cli, secret, file);
+    const enum encoding encoding = encoding_of(name);
+
+    return name == NULL
+               ? KL_CLI_OK
+               : kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                                 "%s: the value is not %s, which the encoding %s needs; correct "
+                                 "the tag " KL_CLI_ENCODING_TAG
+                                 ", or write the value byte for byte with kluis "
+                                 "secret download --encoding utf-8",
+                                 secret->name,
+                                 encoding == BASE64 || encoding == HEX ? name : "UTF-8 text", name);
 }

@@ -172,13 +172,13 @@ fails 5 'secrets/list' ann secret list --vault-name roles
 marked() { printf '\357\273\277'; cat; }
 cr() { tr '\n' '\r'; }
 wide() { sed 's/$/\r/' | marked | iconv -f UTF-8 -t UTF-16LE; }
-unmarked() { iconv -t UTF-16BE; }
-for saved in marked cr wide unmarked; do (
+big() { marked | iconv -f UTF-8 -t UTF-16BE; }
+for saved in marked cr wide big; do (
     umask 077
     export XDG_CONFIG_HOME=$dir/saved KLUIS_PROFILE=saved.profile
     $saved <"$token" >saved.token
     { cat crt; $saved <"$KLUIS_CA_FILE"; } >saved.ca
-    printf '# mine\nendpoint = "%s"\nca_file = '\''saved.ca'\''\n' "$KLUIS_ENDPOINT" | $saved >saved.profile
+    printf '# mine\nendpoint = %s  # ours\nca_file = '\''saved.ca'\'' # "CA"\n' "$KLUIS_ENDPOINT" | $saved >saved.profile
     unset KLUIS_ENDPOINT KLUIS_CA_FILE
     is token kluis whoami --token-file saved.token --query kind
     is saved.ca kluis configure --list-defaults --query "[?name=='ca_file'].value"
@@ -193,6 +193,11 @@ for saved in marked cr wide unmarked; do (
     sed -E "s,= .*/(ca.crt|node.crt|node.key)\$,= $dir/saved.\1," node/kluisd.conf | cr >node/saved.conf
     "$kluisd" --check --config node/saved.conf >out 2>&1 || fail "$saved: $(cat out)"
 ); done
+for order in LE BE; do # UTF-16 without a mark is refused, and not read as its first character
+    (umask 077 && iconv -t UTF-16$order <"$token" >unmarked)
+    fails 8 'UTF-16 without a byte order mark' kluis whoami --token-file unmarked
+    fails 7 'save it as UTF-8' kluis login -u ann@example.org --password-file unmarked
+done
 printf 'correct horse battery\0\0\0' >padded
 XDG_CONFIG_HOME=$dir/saved kluis login -u ann@example.org --password-file padded -o none
 echo "ca_file = \"$KLUIS_CA_FILE" >profile

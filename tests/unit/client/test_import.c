@@ -64,8 +64,9 @@ static void check_import(const struct import_case *c, int want_code, bool utf16)
     }
     (void)fputs(">", world.err);
     CHECK_EQ(fclose(world.err), 0);
+    code = code == KL_CLI_OK ? cli.shortfall : code;
     if (code != want_code || strstr(said, c->want) == NULL ||
-        (code != KL_CLI_OK && strstr(said, "hunter") != NULL)) {
+        (code == KL_CLI_BAD_INPUT && strstr(said, "hunter") != NULL)) {
         fail_msg("%.300s: exit %d, and no \"%s\" in: %s", c->file, code, c->want, said);
     }
     free(said);
@@ -84,7 +85,7 @@ static void check_accepted(const struct import_case *cases, size_t n)
 TEST(import, files_of_earlier_releases_keep_their_meaning)
 {
     static const struct import_case cases[] = {
-        {NULL, "{'name': 'a', 'value': 'b'}", "give --format azure\n<name=a;value=b;>"},
+        {"json", "{'name': 'a', 'value': 'b'}", "<name=a;value=b;>"},
         {NULL, "{'apiVersion': 'v1', 'kind': 'Secret'}", "<apiVersion=v1;kind=Secret;>"},
         {NULL, "{'data': 'x', 'request_id': 'r'}", "<data=x;request-id=r;>"},
         {NULL, "# kind: Secret\n---=1\nA='\nkind: Secret'", "<---=1;A=\nkind: Secret;>"},
@@ -109,8 +110,6 @@ TEST(import, azure_and_kluis)
         {NULL, "{'name': 'a', 'value': '1'}\n{'name': 'b', 'value': '2'}\n", "<a=1;b=2;>"},
         {NULL, "[{'name': 'a', 'value': '/wA=', 'valueEncoding': 'base64'}]", "<a=ff00;>"},
         {NULL, "[{'name': 'a', 'value': '41', 'valueEncoding': 'hex'}]", "<a=A;>"},
-        {NULL, RECORD "'managed': true}]", "a certificate; use kluis certificate import\n<>"},
-        {NULL, RECORD "'enabled': false}]", "the member enabled is ignored\n<a=hunter;>"},
         {"azure", "{'name': 'a', 'value': 'b'}", "<a=b;>"},
     };
 
@@ -128,8 +127,6 @@ TEST(import, vault_and_kubernetes)
          "<tls-key=ff00;e=;a=007;n=no;>"},
         {NULL, "# db\n---\n" SECRET "stringData:\n  a: |\n    1\n    2\n  b: 'null'\n---\n",
          "<a=1\n2\n;b=null;>"},
-        {NULL, "kind: ConfigMap\ndata: {a: b}\n---\n" SECRET "data: {c: MQ==}",
-         "ConfigMap without a name is left out: it is not a Kubernetes Secret\n<c=1;>"},
         {NULL, "apiVersion: v1\nitems:\n- kind: Secret\n  data: {a: MQ==}\nkind: List", "<a=1;>"},
         {NULL, "{'apiVersion': 'v1', 'kind': 'Secret', 'data': {'a': 'MQ=='}}", "<a=1;>"},
         {NULL, "{'apiVersion': 'v1', 'kind': 'SecretList', 'items': [{'data': {'a': ''}}]}",
@@ -155,44 +152,120 @@ TEST(import, dotnet)
     check_accepted(cases, COUNT(cases));
 }
 
+TEST(import, flat_yaml_keeps_the_text)
+{
+    static const struct import_case cases[] = {
+        {NULL, "a: 1.10\nb: no\nc: ~\nd: 010\ne: null\nf:\ng: 1e3 # why\nh: 2040-01-01",
+         "<a=1.10;b=no;c=~;d=010;e=null;f=;g=1e3;h=2040-01-01;>"},
+        {NULL, "# why\n---\nA_B : 'x #1\\t'\nno: a#b=${c}\n---\n---\nc: |\n  1\n  #2\n",
+         "<A-B=x #1\t;no=a#b=${c};c=1\n#2\n;>"},
+        {NULL, "kind: fruit\nname: x", "<kind=fruit;name=x;>"},
+        {"yaml", "{kind: Secret, a: 1.10}", "<kind=Secret;a=1.10;>"},
+    };
+    static const struct import_case refused[] = {
+        {NULL, "a: 1\nb:\n  c: hunter", "f:3: expected NAME: value, without lists or nesting"},
+        {NULL, "a: [hunter]", "f:1: expected NAME: value"},
+        {NULL, "a: 1\n---\nb:hunter", "f:3: expected NAME: value, with a blank"},
+        {NULL, "a: \xc3\xa9\xe2\x82\xac\nb: hunter #1", "f:2: the # may be part of the value"},
+        {NULL, "a: #hunter\nb: 1", "f:1: the # may be part of the value"},
+        {NULL, "a: &hunter 2", "f:1: a value begins with &"},
+        {NULL, "a: !!int 1", "f:1: a value begins with !"},
+        {NULL, "a: hunter\na: 2", "f:2: this name appears twice"},
+        {NULL, "a: hunter\n---\n\nA: 2", "f:4: A would be the same secret as a at f:1"},
+        {NULL, "a: hunter\nsops: {mac: x}", "f is encrypted by sops"},
+    };
+
+    check_accepted(cases, COUNT(cases));
+    for (size_t i = 0; i < COUNT(refused); i++) {
+        check_import(&refused[i], KL_CLI_BAD_INPUT, false);
+    }
+}
+
+TEST(import, properties_as_java_reads_them)
+{
+    static const struct import_case cases[] = {
+        {"properties", "# why \\\n! why\n a.b = abc #1 \nc:d=e\nf=", "<a-b=abc #1 ;c=d=e;f=;>"},
+        {"properties", "a=1,\\\n   #2\\\\\nb=\\ \\t\\:\\${x}$y\\", "<a=1,#2\\;b= \t:${x}$y;>"},
+        {"properties", "a=\\u00E9\\ud83d\\udd11\nb=\\'x'", "<a=\xc3\xa9\xf0\x9f\x94\x91;b=\"x\";>"},
+        {"env", "a.b=abc #1", "<a-b=abc;>"},
+    };
+    static const struct import_case refused[] = {
+        {"properties", "a=1\\\n2\nhunter", "f:3: expected KEY=VALUE or KEY:VALUE"},
+        {"properties", "export a=hunter", "give --format env"},
+        {"properties", "a='hunter'", "f:1: a: Java keeps the quotes"},
+        {"properties", "a=C:\\hunter", "would drop a backslash"},
+        {"properties", "a=${hunter}", "not expanded"},
+        {"properties", "a=hunter\\u00", "four hex digits"},
+        {"properties", "a=hunter\\ud83d", "four hex digits"},
+        {"properties", "a=hunter\na=2", "would be the same secret"},
+    };
+
+    check_accepted(cases, COUNT(cases));
+    for (size_t i = 0; i < COUNT(refused); i++) {
+        check_import(&refused[i], KL_CLI_BAD_INPUT, false);
+    }
+}
+
 TEST(import, a_guessed_format_is_named)
 {
     static const struct import_case cases[] = {
-        {NULL, "{'Name': 'db', 'Value': 'x', 'Tags': {'a': 'b'}}", "read as .NET settings"},
+        {NULL, "{'Name': 'db', 'Key': 'x', 'Tags': {'a': 'b'}}", "read as .NET settings"},
         {NULL, "{'secrets': [{'name': 'db', 'value': 'x'}]}", "--format dotnet omits this message"},
         {NULL, "{'A:B': 'x'}", "f: the format is guessed"},
         {NULL, KV "{'a': '1'}}", "--format vault omits this message\n<a=1;>"},
         {NULL, SECRET "data: {a: MQ==}", "--format kubernetes omits this message\n<a=1;>"},
         {NULL, RECORD "'tags': {}}]", "--format azure omits this message\n<a=hunter;>"},
-        {NULL, "{'Name': 'db', 'Value': 'x'}", "\"Name\" and \"Value\" become two secrets"},
-        {NULL, "{'Name': 'db', 'SecretString': 'x'}", "SecretString\n<Name=db;SecretString=x;>"},
+        {"json", "{'Name': 'db', 'SecretString': 'x'}", "<Name=db;SecretString=x;>"},
         {"dotnet", "{'ARN': 'a', 'SecretString': 'x', 'L': [1]}", "<ARN=a;SecretString=x;L--0=1;>"},
     };
 
     check_accepted(cases, COUNT(cases));
 }
 
+/* A part that has no value for its own program loses nothing. Any other gives the exit code 10. */
 TEST(import, an_ignored_member_is_named)
 {
-    static const struct import_case cases[] = {
-        {NULL, SECRET "data: {a: MQ==}\nstringdata: {b: x}",
-         "f, Secret db: the member stringdata is ignored\n<a=1;>"},
-        {NULL, SECRET "Data: {a: MQ==}\nstringData:\nb: x",
-         "member Data is ignored\nkluis: f, Secret db: the member b is ignored\n<>"},
+    static const struct import_case harmless[] = {
         {NULL, SECRET "data: {a: MQ==}\nstringData: {a: x}",
          "member 1 of data is ignored, because stringData has its name too\n<a=x;>"},
-        {NULL, "kind: List\nItems:\n- kind: Secret", "f, List: the member Items is ignored"},
-        {NULL, "kind: List\nitems: {kind: Secret}", "f, List: the member items is ignored"},
-        {NULL, KV "{'data': {'a': '1'}, 'metadata': {}, 'b': '2'}}", "member b is ignored\n<a=1;>"},
-        {NULL, KV "{'data': {'a': '1'}, 'metadata': {'custom_metadata': {'o': 'x'}}}}",
-         "the member custom_metadata is ignored\n<a=1;>"},
-        {"vault", "{'data': {'a': '1'}, 'b': '2'}", "f: the member b is ignored\n<a=1;>"},
-        {NULL, RECORD "'enabled': false, 'expires': 1}]",
-         "enabled is ignored\nkluis: f, secret 1: the member expires is ignored\n<a=hunter;>"},
         {NULL, "{'A': {'B': 1, 'C': []}}", "f: A--C is left out: it is empty\n<A--B=1;>"},
     };
+    static const struct import_case partial[] = {
+        {NULL, RECORD "'managed': true}]", "a certificate; use kluis certificate import\n<>"},
+        {NULL, "kind: ConfigMap\ndata: {a: b}\n---\n" SECRET "data: {c: MQ==}",
+         "ConfigMap without a name is left out: it is not a Kubernetes Secret; remove it from the "
+         "input\n<c=1;>"},
+        {NULL, KV "{'data': {'a': '1'}, 'metadata': {'custom_metadata': {'o': 'x'}}}}",
+         "set-attributes, or remove it from the input\n<a=1;>"},
+    };
 
-    check_accepted(cases, COUNT(cases));
+    check_accepted(harmless, COUNT(harmless));
+    for (size_t i = 0; i < COUNT(partial); i++) {
+        check_import(&partial[i], KL_CLI_PARTIAL, false);
+    }
+}
+
+TEST(import, a_part_that_would_be_misread_is_refused)
+{
+    static const struct import_case cases[] = {
+        {NULL, SECRET "data: {a: MQ==}\nstringdata: {b: hunter}",
+         "f, Secret db: the member stringdata cannot be imported"},
+        {NULL, SECRET "stringData:\nb: hunter", "the member b cannot"},
+        {NULL, "kind: List\nItems:\n- kind: Secret", "f, List: the member Items cannot"},
+        {NULL, "kind: List\nitems: {kind: Secret}", "f, List: the member items cannot"},
+        {NULL, KV "{'data': {'a': '1'}, 'metadata': {}, 'b': 'hunter'}}", "member b cannot"},
+        {"vault", "{'data': {'a': '1'}, 'b': 'hunter'}", "f: the member b cannot"},
+        {NULL, RECORD "'enabled': false}]", "f, secret 1: the member enabled cannot"},
+        {NULL, RECORD "'attributes': {'exp': 0}}]", "must be later"},
+        {NULL, "{'Name': 'db', 'Value': 'hunter'}", "for two, give --format json"},
+        {NULL, "{'Name': 'db', 'Value': 'hunter', 'Tags': {'a': 'b'}}", "give --format dotnet"},
+        {NULL, "name: db\nvalue: hunter", "for two, give --format yaml"},
+        {NULL, "{'Name': 'db', 'SecretString': 'hunter'}", "one secret of AWS Secrets Manager"},
+    };
+
+    for (size_t i = 0; i < COUNT(cases); i++) {
+        check_import(&cases[i], KL_CLI_BAD_INPUT, false);
+    }
 }
 
 TEST(import, refusals)

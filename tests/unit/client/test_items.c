@@ -63,18 +63,15 @@ static int import(struct desk *d, struct kl_bytes file)
     return code == KL_CLI_OK ? kl_cli_items_name(&d->cli, &d->items) : code;
 }
 
-enum { SAVINGS_N = 6 };
+enum { SAVINGS_N = 4 };
 
-/* Returns the text in encoding number `how`: UTF-8 or either byte order of UTF-16, with or without
- * a byte order mark. */
+/* Returns the text in encoding number `how`: UTF-8 with or without a byte order mark, or either
+ * byte order of UTF-16. */
 static struct kl_bytes saved(struct desk *d, const char *text, size_t how)
 {
-    const size_t cut = how % 2 == 0 ? 0 : how < 2 ? 3 : 2;
-    const struct kl_bytes file = how < 2
-                                     ? kl_bytes_str(kl_cli_format(&d->cli, "\xef\xbb\xbf%s", text))
-                                     : kl_cli_to_utf16(&d->cli, kl_bytes_str(text), how >= 4);
-
-    return kl_bytes_of(file.ptr + cut, file.len - cut);
+    return how < 2
+               ? kl_bytes_str(kl_cli_format(&d->cli, "%s%s", how == 0 ? "\xef\xbb\xbf" : "", text))
+               : kl_cli_to_utf16(&d->cli, kl_bytes_str(text), how == 3);
 }
 
 /* A file gives the same secrets in every supported syntax and encoding. */
@@ -86,7 +83,7 @@ TEST(items, files_of_people)
         {"#\rA=1\r", "1"},
         {"A= # none", ""},
         {"A=#1", "#1"},
-        {"A=C:\\new\\$x", "C:\\new\\$x"},
+        {"A='C:\\new\\$x'", "C:\\new\\$x"},
         {"A=' \\n # \"' # why", " \\n # \""},
         {"A=\"1\r\nB=2\\n\\\"\\$\"\r\n", "1\nB=2\n\"$"},
         {"A=\"\\d+\"", "\\d+"},
@@ -146,6 +143,7 @@ TEST(items, files_that_are_refused)
     check_refused(d,
                   import(d, kl_bytes_str(kl_cli_format(&d->cli, "A=%025600d\nB=%025601d", 1, 1))),
                   "f:2: B: the value may have at most 25600 bytes");
+    check_refused(d, import(d, kl_bytes_of("A\0=\0x\0", 6)), "UTF-16 without a byte order mark");
     desk_free(d);
 }
 
@@ -157,40 +155,60 @@ static void check_warned(struct desk *d, const char *text, bool warned)
     }
 }
 
-/* Importing a value that a shell, docker compose or python-dotenv would read differently prints a
- * warning. */
+/* A value that a shell, docker compose or python-dotenv would read differently is refused, unless
+ * it is between single quotes. */
 TEST(items, other_readers)
 {
-    static const struct {
-        const char *text;
-        bool warned;
-    } files[] = {
-        {"A=${hunter}", true},
-        {"A=$hunter/x", true},
-        {"A=\"hunter$$2\"", true},
-        {"A=$(hunter)", true},
-        {"A=`hunter`", true},
-        {"A=hunter\\ 2", true},
-        {"A=\"hunter\\'s\"", true},
-        {"A=\"hunter\\\n2\"", true},
-        {"A='hunter\\\\2'", true},
-        {"A=hunter\\n2", true},
-        {"A=hunter\\:2", true},
-        {"A=\"hunter\\!\"", true},
-        {"A=\"hunter\\u00e9\"", true},
-        {"A='$a `b` \\c'", false},
-        {"A=\"\\$a\\\\b\\d$\" #why", false},
-        {"A=a$ # $b", false},
-        {"A=" LINE_OF_64 "\nENV=", false},
-        {"A=" LINE_OF_64 "\nenv=1", false},
-        {"A=" LINE_OF_64 "\n\nenv=", false},
+    static const char *const refused[][2] = {
+        {"A=${hunter}", "not expanded"},
+        {"A=$hunter/x", "not expanded"},
+        {"A=\"hunter$$2\"", "not expanded"},
+        {"A=$(hunter)", "not expanded"},
+        {"A=`hunter`", "not expanded"},
+        {"A=hunter\\ 2", "backslash"},
+        {"A=\"hunter\\'s\"", "backslash"},
+        {"A=\"hunter\\\n2\"", "backslash"},
+        {"A=hunter\\n2", "backslash"},
+        {"A=hunter\\:2", "backslash"},
+        {"A=\"hunter\\!\"", "backslash"},
+        {"A=\"hunter\\u00e9\"", "backslash"},
+        {"export A=hunter B=2", "f:1: A: a shell would end the value"},
+        {"export A=hunter 2", "its own line"},
+        {"export A=hunter;B=2", "its own line"},
+        {"export A= b=hunter", "its own line"},
+        {"export A=\"hunter\" B=2", "its own line"},
+        {"A=hunter b=2", "its own line"},
+        {"A = hunter B=", "its own line"},
+        {"A=hunter; B=2", "its own line"},
+        {"db.pass=hunter #1", "--format properties"},
+    };
+    static const char *const accepted[][2] = {
+        {"A='$a `b` \\c\\\\ B=2'", "$a `b` \\c\\\\ B=2"},
+        {"A=\"\\$a\\\\b\\d$\" #why", "$a\\b\\d$"},
+        {"A=a$ # $b", "a$"},
+        {"export A=1 # B=2", "1"},
+        {"export A= # none", ""},
+        {"A = b=c", "b=c"},
+        {"A=Basic dXNlcjI=", "Basic dXNlcjI="},
+        {"A=-Xmx1g -Dport=1", "-Xmx1g -Dport=1"},
+        {"A=Data Source=db;User ID=u", "Data Source=db;User ID=u"},
+        {"A=" LINE_OF_64 "\nENV=", LINE_OF_64},
+        {"A=" LINE_OF_64 "\nenv=1", LINE_OF_64},
+        {"A=" LINE_OF_64 "\n\nenv=", LINE_OF_64},
     };
 
-    for (size_t i = 0; i < COUNT(files); i++) {
+    for (size_t i = 0; i < COUNT(refused); i++) {
         struct desk *d = desk_new();
 
-        CHECK_EQ(import(d, kl_bytes_str(files[i].text)), KL_CLI_OK);
-        check_warned(d, files[i].text, files[i].warned);
+        check_refused(d, import(d, kl_bytes_str(refused[i][0])), refused[i][1]);
+        desk_free(d);
+    }
+    for (size_t i = 0; i < COUNT(accepted); i++) {
+        struct desk *d = desk_new();
+
+        CHECK_EQ(import(d, kl_bytes_str(accepted[i][0])), KL_CLI_OK);
+        CHECK_STR((const char *)d->items.at[0].value.ptr, accepted[i][1]);
+        check_warned(d, accepted[i][0], false);
         desk_free(d);
     }
 }
@@ -339,6 +357,19 @@ TEST(items, pem)
         CHECK_STR((const char *)kl_cli_saved_pem(&d->cli, file).ptr, want);
     }
     CHECK(kl_cli_saved_pem(&d->cli, cut).ptr == cut.ptr);
+    /* No part is lost from files that were joined, whatever their encodings. */
+    for (size_t i = 0; i < SAVINGS_N * SAVINGS_N; i++) {
+        const char *text = kl_cli_format(&d->cli, "%s" KL_CLI_NBSP "%s", "-----BEGIN X-----\n",
+                                         want + strlen("-----BEGIN X-----\n"));
+        const struct kl_bytes parts[] = {saved(d, text, i / SAVINGS_N),
+                                         saved(d, want, i % SAVINGS_N)};
+
+        kl_buf_clear(&d->out);
+        kl_cli_add(&d->out, parts[0].ptr, parts[0].len);
+        kl_cli_add(&d->out, parts[1].ptr, parts[1].len);
+        CHECK(kl_bytes_eq(kl_cli_saved_pem(&d->cli, kl_buf_bytes(&d->out)),
+                          kl_bytes_str(kl_cli_format(&d->cli, "%s%s", want, want))));
+    }
     desk_free(d);
 }
 
@@ -349,8 +380,11 @@ TEST(items, templates)
     static const struct {
         const char *text, *value, *want, *why;
     } cases[] = {
-        {"{{{secret a}}} {{ secret team/A }} {{ secrets }}", "{{ secret b }}",
-         "{{{ secret b }}} {{ secret b }} {{ secrets }}", NULL},
+        {"{{{secret a}}} {{ secret team/A }} {{ other }}", "{{ secret b }}",
+         "{{{ secret b }}} {{ secret b }} {{ other }}", NULL},
+        {"{{ literal \"{{\" }} secret a }} {{literal \"{\"}}secret a} {{ literal a }}{{ secret a "
+         "}}",
+         "1", "{{ secret a }} {secret a} {{ literal a }}1", NULL},
         {"{{ secret a | json }}", "\"\n\x7f", "\"\\\"\\n\\u007f\"", NULL},
         {"{{ secret a | shell }}", "a'$b", "'a'\\''$b'", NULL},
         {"{{ secret a | xml }}", "<&", "&#60;&#38;", NULL},
@@ -401,24 +435,22 @@ TEST(items, templates)
     }
 }
 
-/* Returns true if a template's second line causes a warning. The line must be copied unchanged. */
+/* Returns true if a template's second line is refused. Any other line must be copied unchanged. */
 static bool is_doubted(const char *line)
 {
     struct desk *d = desk_new();
     const char *text = kl_cli_format(&d->cli, "hunter\n%s hunter", line);
-    bool doubted;
+    const int code = kl_cli_template_walk(&d->cli, "f", text, &d->items, NULL);
 
-    CHECK_EQ(kl_cli_template_walk(&d->cli, "f", text, &d->items, NULL), KL_CLI_OK);
-    CHECK_EQ(kl_cli_template_walk(&d->cli, "f", text, &d->items, &d->out), KL_CLI_OK);
-    CHECK_STR(output(d), text);
-    CHECK_EQ(fflush(d->world.err), 0);
-    doubted = d->said_len != 0;
-    if (doubted) {
-        CHECK_STR(d->said, "kluis: f:2: this text looks like a placeholder, but is copied "
-                           "unchanged; write {{ secret NAME }} to insert a secret\n");
+    if (code == KL_CLI_OK) {
+        CHECK_EQ(kl_cli_template_walk(&d->cli, "f", text, &d->items, &d->out), KL_CLI_OK);
+        CHECK_STR(output(d), text);
+        check_warned(d, text, false);
+    } else {
+        check_refused(d, code, "f:2: this text looks like a placeholder");
     }
     desk_free(d);
-    return doubted;
+    return code != KL_CLI_OK;
 }
 
 TEST(items, mistyped_placeholders)
@@ -451,12 +483,12 @@ TEST(items, mistyped_placeholders)
 
     for (size_t i = 0; i < COUNT(mistyped); i++) {
         if (!is_doubted(mistyped[i])) {
-            fail_msg("no warning for %s", mistyped[i]);
+            fail_msg("no refusal of %s", mistyped[i]);
         }
     }
     for (size_t i = 0; i < COUNT(foreign); i++) {
         if (is_doubted(foreign[i])) {
-            fail_msg("a warning for %s", foreign[i]);
+            fail_msg("a refusal of %s", foreign[i]);
         }
     }
 }
@@ -514,6 +546,29 @@ TEST(items, broken_off)
     run_free(&r);
     stage_stop(&s);
     desk_free(d);
+}
+
+static void lists_no_versions(struct fake_call *c)
+{
+    if (strcmp(c->call->method, "/kluis.v1.Secrets/Get") == 0) {
+        fake_serve(c);
+    } else {
+        fake_status(c, KL_INTERNAL);
+    }
+}
+
+/* The program does not start if a variable may be missing. */
+TEST(items, exec_needs_the_spellings)
+{
+    struct stage s;
+    struct run r;
+
+    stage_start(&s, lists_no_versions);
+    r = run(&s.env, "exec --vault-name team --secrets db -- /nowhere");
+    CHECK_EQ(r.code, kl_cli_exit_of(KLUIS_INTERNAL));
+    CHECK(strstr(r.err, "--secrets VARIABLE=NAME") != NULL);
+    run_free(&r);
+    stage_stop(&s);
 }
 
 static void busy_at_first(struct fake_call *c)
