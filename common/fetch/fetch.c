@@ -589,7 +589,10 @@ static CURLcode perform(struct transfer *t)
     CURLcode code = CURLE_OUT_OF_MEMORY;
     const bool was_blocked = block_sigpipe();
 
-    session->multi = session->multi == NULL ? kl_curl->multi_init() : session->multi;
+    if (session->multi == NULL && (session->multi = kl_curl->multi_init()) != NULL) {
+        /* From 8.20 on, the DNS threads belong to this handle. Earlier versions refuse the option. */
+        (void)kl_curl->multi_setopt(session->multi, CURLMOPT_QUICK_EXIT, 1L);
+    }
     if (session->multi != NULL && kl_curl->multi_add_handle(session->multi, t->easy) == CURLM_OK) {
         code = run(t, session->multi);
         if ((code == CURLE_OPERATION_TIMEDOUT || code == CURLE_ABORTED_BY_CALLBACK) &&

@@ -14,13 +14,16 @@
 #define CURLOPT_CA_CACHE_TIMEOUT ((CURLoption)(CURLOPTTYPE_LONG + 321))
 #define CURLOPT_QUICK_EXIT       ((CURLoption)(CURLOPTTYPE_LONG + 322))
 #endif
+#if !CURL_AT_LEAST_VERSION(8, 20, 0)
+#define CURLMOPT_QUICK_EXIT ((CURLMoption)(CURLOPTTYPE_LONG + 21))
+#endif
 
 /* clang-format off */
 #define KL_CURL_FUNCTIONS(X) \
     X(easy_cleanup) X(easy_getinfo) X(easy_init) X(easy_setopt) X(easy_strerror) X(free) \
     X(global_init_mem) X(multi_add_handle) X(multi_cleanup) X(multi_info_read) X(multi_init) \
-    X(multi_perform) X(multi_poll) X(multi_remove_handle) X(slist_append) X(slist_free_all) \
-    X(url) X(url_cleanup) X(url_get) X(url_set) X(version_info)
+    X(multi_perform) X(multi_poll) X(multi_remove_handle) X(multi_setopt) X(slist_append) \
+    X(slist_free_all) X(url) X(url_cleanup) X(url_get) X(url_set) X(version_info)
 /* clang-format on */
 
 struct kl_curl {
