@@ -79,12 +79,12 @@ static const struct kl_config_key keys[] = {
     {SECTION_THIS, "seal_file", KIND_PATH, IN(kl_config, seal_file), false, 0, 0},
     {SECTION_THIS, "geography_key_file", KIND_PATH, IN(kl_config, geography_key_file), false, 0, 0},
     {SECTION_THIS, "pkcs11_module", KIND_PATH, IN(kl_config, pkcs11_module), false, 0, 0},
-    {SECTION_THIS, "pkcs11_token", KIND_PATH, IN(kl_config, pkcs11_token), false, 0, 0},
+    {SECTION_THIS, "pkcs11_token", KIND_TEXT, IN(kl_config, pkcs11_token), false, 0, 0},
     {SECTION_THIS, "pkcs11_slot", KIND_NUMBER, IN(kl_config, pkcs11_slot), false, 0, UINT64_MAX},
     {SECTION_THIS, "pkcs11_pin_file", KIND_PATH, IN(kl_config, pkcs11_pin_file), false, 0, 0},
-    {SECTION_THIS, "pkcs11_seal_key", KIND_PATH, IN(kl_config, pkcs11_seal_key), false, 0, 0},
-    {SECTION_THIS, "pkcs11_wrap_key", KIND_PATH, IN(kl_config, pkcs11_wrap_key), false, 0, 0},
-    {SECTION_THIS, "pkcs11_wrap_mechanism", KIND_PATH, IN(kl_config, pkcs11_wrap_mechanism), false,
+    {SECTION_THIS, "pkcs11_seal_key", KIND_LABEL, IN(kl_config, pkcs11_seal_key), false, 0, 0},
+    {SECTION_THIS, "pkcs11_wrap_key", KIND_LABEL, IN(kl_config, pkcs11_wrap_key), false, 0, 0},
+    {SECTION_THIS, "pkcs11_wrap_mechanism", KIND_TEXT, IN(kl_config, pkcs11_wrap_mechanism), false,
      0, 0},
     {SECTION_THIS, "pkcs11_token_iv", KIND_SWITCH, IN(kl_config, pkcs11_token_iv), false, 0, 0},
     {SECTION_THIS, "backup_dir", KIND_PATH, IN(kl_config, backup_dir), false, 0, 0},
@@ -629,6 +629,13 @@ static enum kl_status check_log(struct kl_config_parser *p)
     if (named != (c->log_to == KL_LOG_TO_FILE)) {
         p->line = line_of(p, SECTION_THIS, named ? "log_file" : "log_to");
         return kl_config_bad(p, "log_file", "set both log_file and log_to = file, or neither");
+    }
+    if ((c->audit_to & KL_CONFIG_AUDIT_FILE) == 0 && line_of(p, SECTION_THIS, "audit_file") != 0 &&
+        strcmp(c->audit_file, "off") != 0) {
+        p->line = line_of(p, SECTION_THIS, "audit_file");
+        return kl_config_bad(p, "audit_file",
+                             "the node would not write this file, because audit_to lacks file; add "
+                             "file to audit_to, or remove this line");
     }
     if (strcmp(c->log_file, c->audit_file) == 0) {
         p->line = line_of(p, SECTION_THIS, "log_file");

@@ -19,6 +19,8 @@ enum kl_config_section {
 enum kl_config_kind {
     KIND_LOCATION, /* The name of a cluster, geography, region or node. */
     KIND_UUID,
+    KIND_TEXT,
+    KIND_LABEL, /* The label of a key that kluisd creates in the HSM. */
     KIND_PATH,
     KIND_ADDRESS,
     KIND_ADDRESSES, /* Takes a list, and stores it like kl_config.join. */

@@ -11,7 +11,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
-#include <unistd.h>
+#include <strings.h>
 
 enum {
     SHOWN_MAX = 64, /* An error message quotes at most this many bytes of an invalid value. */
@@ -61,19 +61,54 @@ static enum kl_status set_text(const struct kl_config_parser *p, const struct kl
     return KL_OK;
 }
 
-/* Quotes are part of a path. They are refused only for a missing file that a node needs in order to
- * start, because a running node may have created a directory or a log with such a name. */
+static bool is_one_of(const char *value, const char *const *words)
+{
+    while (*words != NULL && strcasecmp(*words, value) != 0) {
+        words++;
+    }
+    return *words != NULL;
+}
+
+/* Refuses a word that is meant to turn a setting off, but would become a name. */
+static enum kl_status check_not_off(const struct kl_config_parser *p,
+                                    const struct kl_config_key *key, const char *value)
+{
+    static const char *const words[] = {"off", "none", "no",      "false",    "null",
+                                        "nil", "0",    "disable", "disabled", NULL};
+    static const char *const with_off[] = {"audit_file", "seal_file", "pkcs11_wrap_key", NULL};
+    const bool has_off = is_one_of(key->name, with_off);
+
+    if (!is_one_of(value, words) || (has_off && strcmp(value, "off") == 0)) {
+        return KL_OK;
+    }
+    return reject(p, key, value, "it would be used as a name; ",
+                  has_off         ? "to turn this setting off, write off"
+                  : key->required ? "this setting cannot be turned off"
+                                  : "for the default, remove this line");
+}
+
+/* Refuses what a shell or another program would interpret. Such a file can be named as ./NAME. */
 static enum kl_status set_path(const struct kl_config_parser *p, const struct kl_config_key *key,
                                const char *value, char *to)
 {
-    const bool needed =
-        key->required || strstr(key->name, "key_file") != NULL ||
-        strcmp(key->name, "https_cert_file") == 0 || strcmp(key->name, "seal_file") == 0 ||
-        strcmp(key->name, "pkcs11_module") == 0 || strcmp(key->name, "pkcs11_pin_file") == 0;
+    static const char *const words[] = {"on",      "yes",      "true",    "1",      "enable",
+                                        "enabled", "auto",     "-",       "stdout", "stderr",
+                                        "syslog",  "journald", "default", NULL};
 
-    return needed && (value[0] == '"' || value[0] == '\'') && access(value, F_OK) != 0
-               ? kl_config_bad(p, key->name, "the path must not be in quotes; remove them")
-               : set_text(p, key, value, to);
+    if (value[0] == '"' || value[0] == '\'') {
+        return kl_config_bad(p, key->name, "the path must not be in quotes; remove them");
+    }
+    if (value[0] == '~' || value[0] == '$') {
+        return reject(p, key, value, "", "~ and variables are not expanded; write the full path");
+    }
+    if (is_one_of(value, words)) {
+        return reject(p, key, value, "it would be used as the name of a file; ",
+                      strcmp(key->name, "audit_file") == 0 ? "write a path, or set audit_to"
+                      : strcmp(key->name, "log_file") == 0 ? "write a path, or set log_to"
+                                                           : "write a path");
+    }
+    return check_not_off(p, key, value) == KL_OK ? set_text(p, key, value, to)
+                                                 : KL_INVALID_ARGUMENT;
 }
 
 static enum kl_status set_name(const struct kl_config_parser *p, const struct kl_config_key *key,
@@ -493,6 +528,11 @@ enum kl_status kl_config_set_value(const struct kl_config_parser *p,
     case KIND_LOCATION:
     case KIND_UUID:
         return set_name(p, key, value, to);
+    case KIND_TEXT:
+        return set_text(p, key, value, to);
+    case KIND_LABEL:
+        return check_not_off(p, key, value) == KL_OK ? set_text(p, key, value, to)
+                                                     : KL_INVALID_ARGUMENT;
     case KIND_PATH:
         return set_path(p, key, value, to);
     case KIND_ADDRESS:
@@ -506,8 +546,9 @@ enum kl_status kl_config_set_value(const struct kl_config_parser *p,
     case KIND_ORIGINS:
         return set_origins(p, key, value, to);
     case KIND_DOMAIN:
-        return is_domain(value) ? set_folded(p, key, value, to)
-                                : bad_value(p, key, value, "a domain name such as kluis.example");
+        return check_not_off(p, key, value) != KL_OK ? KL_INVALID_ARGUMENT
+               : is_domain(value)                    ? set_folded(p, key, value, to)
+                                  : bad_value(p, key, value, "a domain name such as kluis.example");
     case KIND_HOSTS:
         return set_hosts(p, key, value, to);
     case KIND_URL:

@@ -567,6 +567,52 @@ TEST(config, allocation_torture)
     }
 }
 
+/* A value that would silently mean something else is refused, with the way to say it. */
+TEST(config, words_are_no_names)
+{
+    static const char *const wrong[][2] = {
+        {"[this]\naudit_file = none",
+         "f:2: audit_file: \"none\" is not allowed: it would be used as "
+         "a name; to turn this setting off, write off"},
+        {"[this]\naudit_file = OFF", "write off"},
+        {"[this]\nseal_file = no", "write off"},
+        {"[this]\npkcs11_wrap_key = false", "write off"},
+        {"[this]\npkcs11_seal_key = off", "remove this line"},
+        {"[this]\nbackup_dir = off", "remove this line"},
+        {"[cluster]\ndomain = none", "remove this line"},
+        {"[this]\ndata_dir = none", "cannot be turned off"},
+        {"[this]\naudit_file = stdout", "set audit_to"},
+        {"[this]\nlog_file = -", "set log_to"},
+        {"[this]\nbackup_command = true", "write a path"},
+        {"[this]\naudit_file = \"\"", "must not be in quotes"},
+        {"[this]\nbackup_dir = ~/backups", "not expanded"},
+        {"[this]\nlog_file = $LOG", "not expanded"},
+        {CLUSTER THIS "audit_file = /a\naudit_to = syslog\n" NODE1 PRINCIPAL,
+         "audit_to lacks file"},
+    };
+    static struct kl_config storage;
+    char err[512];
+
+    for (size_t i = 0; i < sizeof wrong / sizeof wrong[0]; i++) {
+        CHECK_STATUS(kl_config_parse("f", wrong[i][0], &storage, err, sizeof err),
+                     KL_INVALID_ARGUMENT);
+        if (strstr(err, wrong[i][1]) == NULL) {
+            fail_msg("%s: %s", wrong[i][0], err);
+        }
+    }
+    CHECK_STR(parse(CLUSTER THIS "audit_file = ./none\n" NODE1 PRINCIPAL, &storage)->audit_file,
+              "./none");
+    CHECK_STR(parse(CLUSTER THIS "audit_file = off\naudit_to = syslog\n" NODE1 PRINCIPAL, &storage)
+                  ->audit_file,
+              "off");
+    CHECK_STR(
+        parse(CLUSTER THIS
+              "pkcs11_module = /m\npkcs11_token = default\npkcs11_pin_file = /p\n" NODE1 PRINCIPAL,
+              &storage)
+            ->pkcs11_token,
+        "default");
+}
+
 /* The audit format, destination and loss policy accept only fixed keywords, which errors list. */
 TEST(config, audit_words)
 {
