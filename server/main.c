@@ -717,6 +717,8 @@ static int with_config(const struct arguments *a, const char *path)
         code = fail(KL_EXIT_CONFIG, err);
     } else if (a->check) {
         code = kl_start_check_main(path, config);
+    } else if (!kl_start_as_owner(config, err, sizeof err)) {
+        code = fail(KL_EXIT_DATA_DIR, err);
     } else if (a->make_hsm_keys) {
         code = make_hsm_keys(config, a->replicable);
     } else if (a->init || a->join) {

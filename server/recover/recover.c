@@ -6,6 +6,7 @@
 #include "common/os/datetime.h"
 #include "server/core/core.h"
 #include "server/core/entry.h"
+#include "server/node/checks/start.h"
 #include "server/node/checks/system.h"
 #include "server/node/datadir.h"
 #include "server/node/node.h"
@@ -817,6 +818,9 @@ static int open_all(struct recovery *r)
     }
     if (kl_config_load(r->config_path, r->config, r->err, sizeof r->err) != KL_OK) {
         return fail(KL_EXIT_CONFIG, r->err);
+    }
+    if (!kl_start_as_owner(r->config, r->err, sizeof r->err)) {
+        return fail(KL_EXIT_DATA_DIR, r->err);
     }
     st = kl_datadir_open(r->config->data_dir, r->config->cluster, kl_config_self(r->config)->id,
                          &r->data, r->err, sizeof r->err);

@@ -11,6 +11,7 @@
 #include "server/core/records/feed.h"
 #include "server/core/records/store_keys.h"
 #include "server/identity/metadata.h"
+#include "server/node/checks/start.h"
 #include "server/node/checks/system.h"
 #include "server/node/cluster_file.h"
 #include "server/node/datadir.h"
@@ -846,6 +847,8 @@ int kl_restore_main(int argc, char **argv)
             : kl_config_joins(r->config) && !r->check
                 ? fail(KL_EXIT_REFUSED, "a restore creates a new cluster, but the key join names "
                                         "an existing one; delete that key, and complete [cluster]")
+            : !r->check && !kl_start_as_owner(r->config, r->err, sizeof r->err)
+                ? fail(KL_EXIT_DATA_DIR, r->err)
                 : restore(r);
     }
     kl_restore_file_close(r->file);

@@ -119,7 +119,7 @@ foreach(script
     replication/drained replication/emergency
     resources/disk_share resources/limits resources/neighbours resources/shared_ports
     security/memory
-    startup/sandbox startup/starting
+    startup/as_root startup/sandbox startup/starting
     topology/disasters topology/joining topology/move_carry topology/replacements topology/topology)
   kluis_cluster_script(${script})
 endforeach()

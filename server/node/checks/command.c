@@ -1,11 +1,16 @@
-/* Implements kluisd --check. */
+/* Implements kluisd --check, and the change from root to the node's user. */
 #include "server/node/checks/start.h"
 
 #include "server/node/node.h"
 
+#include <errno.h>
 #include <grp.h>
+#include <libgen.h>
+#include <limits.h>
 #include <pwd.h>
 #include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -16,26 +21,66 @@ static void print_warning(void *path, const char *line)
     (void)printf("%s: warning: %s\n", (const char *)path, line);
 }
 
-/* Lets root continue as the user who owns data_dir, and writes that user's name. Access depends on
- * every parent directory, on groups and on ACLs, so only that user can judge it. */
-static bool become_owner(const char *data_dir, char name[USER_LEN])
+/* ---- the node's user ---- */
+
+/* Finds the file that shows which user the node runs as. The identity file comes first, because a
+ * container's volume often belongs to another user than the files in it. */
+static bool find_owned(const char *data_dir, char path[PATH_MAX], struct stat *s)
+{
+    char copy[PATH_MAX];
+
+    (void)snprintf(path, PATH_MAX, "%s/identity", data_dir);
+    if (lstat(path, s) == 0) {
+        return true;
+    }
+    (void)snprintf(path, PATH_MAX, "%s", data_dir);
+    if (stat(path, s) == 0) {
+        return true;
+    }
+    memcpy(copy, path, sizeof copy);
+    (void)snprintf(path, PATH_MAX, "%s", dirname(copy));
+    return stat(path, s) == 0 && (s->st_mode & S_IWOTH) == 0;
+}
+
+/* Lets root continue as the owner of a file, and writes that user's name. */
+static bool become_owner(const struct stat *s, char name[USER_LEN])
 {
     char space[4096];
     struct passwd entry;
     struct passwd *user = NULL;
-    struct stat s;
 
-    if (geteuid() != 0 || stat(data_dir, &s) != 0 || s.st_uid == 0) {
-        return true;
-    }
-    if (getpwuid_r(s.st_uid, &entry, space, sizeof space, &user) != 0 || user == NULL) {
-        (void)snprintf(name, USER_LEN, "%lu", (unsigned long)s.st_uid);
-        return setgroups(0, NULL) == 0 && setgid(s.st_gid) == 0 && setuid(s.st_uid) == 0;
+    if (getpwuid_r(s->st_uid, &entry, space, sizeof space, &user) != 0 || user == NULL) {
+        (void)snprintf(name, USER_LEN, "%lu", (unsigned long)s->st_uid);
+        return setgroups(0, NULL) == 0 && setgid(s->st_gid) == 0 && setuid(s->st_uid) == 0;
     }
     (void)snprintf(name, USER_LEN, "%s", user->pw_name);
+    /* HSM libraries and rclone look for their settings in HOME. */
     return initgroups(user->pw_name, user->pw_gid) == 0 && setgid(user->pw_gid) == 0 &&
-           setuid(user->pw_uid) == 0;
+           setuid(user->pw_uid) == 0 && setenv("HOME", user->pw_dir, 1) == 0;
 }
+
+bool kl_start_as_owner(const struct kl_config *config, char *err, size_t err_len)
+{
+    char path[PATH_MAX];
+    char user[USER_LEN];
+    struct stat s;
+
+    if (geteuid() != 0 || !find_owned(config->data_dir, path, &s) || s.st_uid == 0) {
+        return true;
+    }
+    if (!become_owner(&s, user)) {
+        (void)snprintf(err, err_len,
+                       "cannot change from root to the user %s, who owns %.700s: %s; run kluisd as "
+                       "that user, who could not use the files that root creates",
+                       user, path, strerrordesc_np(errno));
+        return false;
+    }
+    (void)kl_crypto_harden(); /* A change of user resets the protection against core dumps. */
+    (void)fprintf(stderr, "kluisd: note: running as the user %s, who owns %s\n", user, path);
+    return true;
+}
+
+/* ---- the check ---- */
 
 /* An HSM that cannot be reached is only a warning, because its library may depend on the
  * environment of the node's service. */
@@ -100,8 +145,15 @@ int kl_start_check_main(const char *path, const struct kl_config *config)
     void *arg = (void *)(uintptr_t)path;
     char why[KL_START_WHY_LEN] = "";
     char user[USER_LEN] = "";
+    char owned[PATH_MAX];
+    struct stat s;
 
-    if (!become_owner(config->data_dir, user)) {
+    /* Access depends on every parent directory, on groups and on ACLs, so only the node's user can
+     * judge it. The directory comes first here, so that an identity file of root is reported. */
+    if (geteuid() == 0 &&
+        ((stat(config->data_dir, &s) == 0 && s.st_uid != 0) ||
+         (find_owned(config->data_dir, owned, &s) && s.st_uid != 0)) &&
+        !become_owner(&s, user)) {
         print_warning(arg, "cannot become the owner of data_dir, so the files are checked as root");
         user[0] = '\0';
     }

@@ -60,6 +60,11 @@ bool kl_start_is_suspended(const struct kl_config *config, char why[KL_START_WHY
 
 /* ---- command.c ---- */
 
+/* Lets a process of root continue as the node's user, so that it leaves no files which that user
+ * cannot open. That user owns the identity file, or else data_dir, or else its parent. Call it before
+ * the first write and the first thread. Returns false with a message if the change is refused. */
+KL_MUST_USE bool kl_start_as_owner(const struct kl_config *config, char *err, size_t err_len);
+
 /* Implements kluisd --check for the configuration that was read from `path`. Prints the result and
  * returns the exit code. A process of root becomes the owner of data_dir. */
 int kl_start_check_main(const char *path, const struct kl_config *config);
