@@ -1,1 +1,1 @@
-kluis_library(kl_fs files.c work_file.c)
+kluis_library(kl_fs files.c rotation.c work_file.c)

@@ -21,6 +21,7 @@ enum { NUMBER_LEN = 8 }; /* Room for the suffix of a rotated file, such as ".12"
 static void close_file(struct kl_trail *t)
 {
     if (t->fd >= 0) {
+        kl_log_access_read(t->fd, &t->access);
         (void)fsync(t->fd);
         (void)close(t->fd);
         t->fd = -1;
@@ -84,12 +85,22 @@ static void repair_end(struct kl_trail *t)
  * the current file open. */
 static bool open_file(struct kl_trail *t)
 {
-    /* O_NONBLOCK prevents a hang if the path is a pipe, which is then refused. */
-    int fd = open(t->path, O_RDWR | O_APPEND | O_CREAT | O_CLOEXEC | O_NOCTTY | O_NONBLOCK, 0600);
     struct stat s;
+    bool lost;
+    int fd;
 
+    kl_log_access_read(t->fd, &t->access);
+    /* O_NONBLOCK prevents a hang if the path is a pipe, which is then refused. */
+    fd = kl_log_file_open(t->path, O_RDWR | O_APPEND | O_CLOEXEC | O_NOCTTY | O_NONBLOCK, 0600,
+                          &t->access, &lost);
     if (fd < 0) {
         return false;
+    }
+    if (lost) {
+        kl_log(KL_LOG_ERROR, "audit",
+               "may not give the new audit file the group or ACL of the previous one file=%s "
+               "hint=\"" KL_LOG_ACCESS_HINT "\"",
+               t->path);
     }
     if (fstat(fd, &s) != 0 || !S_ISREG(s.st_mode)) {
         (void)close(fd);

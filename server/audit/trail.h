@@ -1,12 +1,14 @@
 /*
  * Appends whole lines to the audit file and rotates it by size. Other programs, such as logrotate,
  * may rename, delete or truncate the file, so each write first checks that the path still names it
- * and reopens the path if not. A failure and the recovery from it are each logged once. Only one
- * thread may use it at a time.
+ * and reopens the path if not. A file that it creates then gets the mode, group and ACL of the
+ * previous one. A failure and the recovery from it are each logged once. Only one thread may use it
+ * at a time.
  */
 #ifndef KL_AUDIT_TRAIL_H
 #define KL_AUDIT_TRAIL_H
 
+#include "common/fs/rotation.h"
 #include "common/status.h"
 
 #include <pthread.h>
@@ -27,8 +29,9 @@ struct kl_trail {
     int logged_errno; /* The errno of the failure that was logged, or 0. */
     /* Remove a partial last line instead of terminating it. No reply was sent for such a line. */
     bool cut;
-    bool began_file; /* Set by a write to an empty file. The owner clears it. */
-    uint64_t freed;  /* The reserve of the previous file, until the next one is open. */
+    bool began_file;             /* Set by a write to an empty file. The owner clears it. */
+    uint64_t freed;              /* The reserve of the previous file, until the next one is open. */
+    struct kl_log_access access; /* The permissions of the previous file, for the next one. */
     /* Other threads may use the path, files_max and the next two members. */
     pthread_mutex_t renaming; /* Is held while a rotation renames the files. */
     atomic_uint rotations;    /* The number of rotations that have started. */

@@ -11,6 +11,7 @@
 #include "server/runtime/log_line.h"
 
 #include "common/alloc.h"
+#include "common/fs/rotation.h"
 
 #include <assert.h>
 #include <ctype.h>
@@ -31,7 +32,8 @@
 struct kl_log_sink {
     enum kl_log_to to;
     enum kl_log_format format;
-    int fd; /* The open file or socket; unused with KL_LOG_TO_STDERR. */
+    int fd;              /* The open file or socket; unused with KL_LOG_TO_STDERR. */
+    char path[PATH_MAX]; /* Only set with KL_LOG_TO_FILE. */
     /* journald's address. It is passed with each datagram, so logging survives a restart of
      * journald. */
     struct sockaddr_un journal;
@@ -282,6 +284,29 @@ enum kl_status kl_log_sink_check(struct kl_log_options o, char *err, size_t err_
     return error == 0 ? KL_OK : refuse(&o, error, err, err_len);
 }
 
+/* Opens the file. After a rotation, it gets the permissions of the file that is still in use. */
+static void open_file(struct kl_log_sink *sink, const char *path)
+{
+    struct kl_log_access old = {.known = false};
+    bool lost;
+
+    (void)snprintf(sink->path, sizeof sink->path, "%s", path);
+    (void)pthread_mutex_lock(&log_sink.lock);
+    if (strcmp(log_sink.now.path, path) == 0) {
+        kl_log_access_read(log_sink.now.fd, &old);
+    }
+    (void)pthread_mutex_unlock(&log_sink.lock);
+    /* Open with O_NONBLOCK, so that a pipe without a reader cannot block the node. */
+    sink->fd = kl_log_file_open(path, O_WRONLY | O_APPEND | O_CLOEXEC | O_NOCTTY | O_NONBLOCK, 0640,
+                                &old, &lost);
+    if (lost) {
+        kl_log(KL_LOG_ERROR, "main",
+               "may not give the new log file the group or ACL of the previous one file=%s "
+               "hint=\"" KL_LOG_ACCESS_HINT "\"",
+               path);
+    }
+}
+
 enum kl_status kl_log_sink_new(struct kl_log_options o, struct kl_log_sink **out, char *err,
                                size_t err_len)
 {
@@ -298,10 +323,8 @@ enum kl_status kl_log_sink_new(struct kl_log_options o, struct kl_log_sink **out
     }
     sink->to = o.to;
     sink->format = o.format;
-    /* Open with O_NONBLOCK, so that a pipe without a reader cannot block the node. */
     if (o.to == KL_LOG_TO_FILE) {
-        sink->fd =
-            open(o.path, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC | O_NOCTTY | O_NONBLOCK, 0640);
+        open_file(sink, o.path);
     } else if (o.to == KL_LOG_TO_JOURNALD) {
         sink->journal.sun_family = AF_UNIX;
         memcpy(sink->journal.sun_path, o.path, strlen(o.path) + 1);

@@ -22,13 +22,13 @@ BEGIN {
     row("server/core", "common/* record.pb-c.h command.pb-c.h item.pb-c.h move.pb-c.h move_progress.pb-c.h", pure)
     row("server/topology", "common/* server/core/* *.pb-c.h", "+^(assert|stdarg|stdbool|stddef|stdint|stdio|string)\\.h$")
     row("server/store", "common/* common/os/*", no_net)
-    row("server/runtime", "common/*", "-^(netdb|uv|raft)\\.h$|^sys/epoll\\.h$|^(netinet|arpa|nng|raft)/") # journald
+    row("server/runtime", "common/* common/fs/*", "-^(netdb|uv|raft)\\.h$|^sys/epoll\\.h$|^(netinet|arpa|nng|raft)/") # journald
     row("server/crypto", "common/* common/os/* common/fs/* server/runtime/clock.h archive.pb-c.h record.pb-c.h", "-^(netdb|poll|uv|raft)\\.h$|^sys/(socket|epoll)\\.h$|^(netinet|nng|raft)/")
     row("server/hsm", "common/* common/os/* common/fs/* server/crypto/* server/runtime/clock.h *.pb-c.h", "-^(netdb|uv|raft)\\.h$|^(netinet|arpa|nng|raft|leveldb)/")
     row("server/auth", "proto/* common/*", no_io)
     row("server/identity", "common/* server/core/* server/crypto/* server/auth/* server/raft/group/group.h " \
         "server/runtime/clock.h *.pb-c.h", no_net)
-    row("server/audit", "proto/* common/* common/os/* server/runtime/*", "-^(netdb|uv|raft)\\.h$|^sys/epoll\\.h$|^(netinet|arpa|nng|raft)/") # syslog
+    row("server/audit", "proto/* common/* common/fs/* common/os/* server/runtime/*", "-^(netdb|uv|raft)\\.h$|^sys/epoll\\.h$|^(netinet|arpa|nng|raft)/") # syslog
     row("server/config", "common/* common/fetch/* server/topology/* server/auth/auth.h server/runtime/log.h", no_net)
     row("server/peers", "common/* common/os/* common/net/* server/runtime/* *.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
     row("server/raft", "common/* common/os/* server/core/* server/peers/* server/store/* server/runtime/* *.pb-c.h", "")

@@ -1,0 +1,112 @@
+/* Passes a log's permissions on to its next file, and finds its rotated files (see rotation.h). */
+#include "common/fs/rotation.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <fnmatch.h>
+#include <limits.h>
+#include <linux/xattr.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/xattr.h>
+#include <unistd.h>
+
+/* ---- permissions ---- */
+
+void kl_log_access_read(int fd, struct kl_log_access *out)
+{
+    struct stat s;
+
+    if (fstat(fd, &s) != 0 || !S_ISREG(s.st_mode)) {
+        return;
+    }
+    *out = (struct kl_log_access){.known = true, .mode = s.st_mode & 0777, .group = s.st_gid};
+    out->acl_len = fgetxattr(fd, XATTR_NAME_POSIX_ACL_ACCESS, out->acl, sizeof out->acl);
+    if (out->acl_len < 0 && (errno == ENODATA || errno == ENOTSUP)) {
+        out->acl_len = 0;
+    }
+}
+
+/* systemd's sandbox refuses fchown(), and an ACL that names another user. There, only the group and
+ * the ACL that the file has inherited from its directory can work. */
+static bool pass_on(int fd, const struct kl_log_access *old)
+{
+    struct kl_log_access now = {.known = false};
+    bool has_group, has_acl;
+
+    kl_log_access_read(fd, &now);
+    has_group = now.group == old->group || fchown(fd, (uid_t)-1, old->group) == 0;
+    if (old->acl_len == 0) {
+        has_acl = now.acl_len == 0 || fremovexattr(fd, XATTR_NAME_POSIX_ACL_ACCESS) == 0;
+    } else {
+        has_acl =
+            (has_group && old->acl_len > 0 &&
+             fsetxattr(fd, XATTR_NAME_POSIX_ACL_ACCESS, old->acl, (size_t)old->acl_len, 0) == 0) ||
+            now.acl_len != 0;
+    }
+    /* The group bits are also the ACL's mask, and must not open the file to other readers. */
+    if (!has_acl || (!has_group && old->acl_len == 0)) {
+        (void)fchmod(fd, old->mode & ~(mode_t)S_IRWXG);
+        return (old->mode & S_IRWXG) == 0;
+    }
+    return fchmod(fd, old->mode) == 0 && (has_group || (old->mode & S_IRWXG) == 0);
+}
+
+int kl_log_file_open(const char *path, int flags, mode_t mode, const struct kl_log_access *old,
+                     bool *lost)
+{
+    const int fd = old->known ? open(path, flags | O_CREAT | O_EXCL, 0600) : -1;
+
+    *lost = fd >= 0 && !pass_on(fd, old);
+    return fd >= 0 ? fd : open(path, flags | O_CREAT, mode);
+}
+
+/* ---- rotated files ---- */
+
+bool kl_is_rotation_suffix(const char *suffix)
+{
+    /* The files with a key or a chain belong to another log, whose name starts like this one's. */
+    return fnmatch("[-._][0-9]*", suffix, FNM_PATHNAME) == 0 && fnmatch("*.key", suffix, 0) != 0 &&
+           fnmatch("*.chain", suffix, 0) != 0;
+}
+
+bool kl_rotated_each(const char *path, void (*visit)(void *arg, const char *suffix), void *arg)
+{
+    const char *slash = strrchr(path, '/');
+    const char *name = slash == NULL ? path : slash + 1;
+    const size_t n = strlen(name);
+    const struct dirent *entry;
+    char folder[PATH_MAX];
+    DIR *dir;
+
+    (void)snprintf(folder, sizeof folder, "%.*s.", (int)(name - path), path);
+    dir = opendir(folder);
+    if (dir == NULL) {
+        return false;
+    }
+    while ((entry = readdir(dir)) != NULL) {
+        if (entry->d_type != DT_DIR && strncmp(entry->d_name, name, n) == 0 &&
+            kl_is_rotation_suffix(entry->d_name + n)) {
+            visit(arg, entry->d_name + n);
+        }
+    }
+    (void)closedir(dir);
+    return true;
+}
+
+bool kl_fd_is_compressed(int fd)
+{
+    /* gzip, compress, bzip2, xz, zstd, lz4, lzip and zip */
+    static const char starts[][5] = {"\x1f\x8b",         "\x1f\x9d",  "BZh",  "\3757zX",
+                                     "\x28\xb5\x2f\xfd", "\4\"M\x18", "LZIP", "PK\3\4"};
+    char head[sizeof starts[0]] = "";
+    const bool was_read = pread(fd, head, sizeof head - 1, 0) > 0;
+
+    for (size_t i = 0; was_read && i < sizeof starts / sizeof starts[0]; i++) {
+        if (strncmp(head, starts[i], strlen(starts[i])) == 0) {
+            return true;
+        }
+    }
+    return false;
+}

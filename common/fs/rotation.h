@@ -1,0 +1,43 @@
+/* Rules for log files that kluis or another program, such as logrotate, has rotated. */
+#ifndef KL_ROTATION_H
+#define KL_ROTATION_H
+
+#include <stddef.h>
+#include <sys/stat.h>
+#include <sys/types.h>
+
+/* The permissions that a log passes on to its next file. */
+struct kl_log_access {
+    bool known;
+    mode_t mode;
+    gid_t group;
+    ssize_t acl_len; /* 0 without an ACL, and -1 if it could not be read. */
+    char acl[1024];
+};
+
+/* Reads the permissions of an open file. Leaves `out` unchanged unless that is a regular file. */
+void kl_log_access_read(int fd, struct kl_log_access *out);
+
+/*
+ * Opens a log like open() with O_CREAT. A file that this call creates gets the permissions in `old`,
+ * or `mode` if they are not known. Sets *lost if the process may not pass them on; the file then
+ * has the group or the ACL that its directory gives it.
+ */
+int kl_log_file_open(const char *path, int flags, mode_t mode, const struct kl_log_access *old,
+                     bool *lost);
+
+/* What the operator can do after kl_log_file_open() has set *lost. */
+#define KL_LOG_ACCESS_HINT                                                                         \
+    "give the directory that group and the setgid bit, or that ACL as its default"
+
+/* Returns true for the end of a rotated file's name, such as ".1", ".2.gz" or "-20260302". */
+bool kl_is_rotation_suffix(const char *suffix);
+
+/* Calls `visit` with the suffix of each rotated file that is next to the log at `path`. Returns
+ * false and sets errno if the directory cannot be listed. */
+bool kl_rotated_each(const char *path, void (*visit)(void *arg, const char *suffix), void *arg);
+
+/* Returns true if the open file starts like the output of gzip, xz, zstd or a similar program. */
+bool kl_fd_is_compressed(int fd);
+
+#endif
