@@ -111,6 +111,7 @@ pkcs11_pin_file = n{n}/pin
         os.mkdir(f"n{n}/tokens")
         run("softhsm2-util", "--init-token", "--free", "--label", "kluis", "--so-pin", "example-so", "--pin", PIN,
             env=self.node_env(n))
+        hand_over(f"n{n}")
         done = self.daemon(n, "--make-hsm-keys", *options)
         assert done.returncode == 0, done.stderr
         hand_over(f"n{n}")

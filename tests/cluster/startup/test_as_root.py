@@ -75,7 +75,8 @@ def makes_hsm_keys_for_the_node(c):
     write("softhsm.conf", "directories.tokendir = tokens\n")
     os.mkdir("tokens")
     c.env["SOFTHSM2_CONF"] = "softhsm.conf"
-    run("softhsm2-util", "--init-token", "--free", "--label", "kluis", "--so-pin", "example-so", "--pin", PIN, env=c.env)
+    run("softhsm2-util", "--init-token", "--free", "--label", "kluis", "--so-pin", "example-so", "--pin", PIN,
+        env=c.env)
     hand_over("tokens")
     assert "created" in c.daemon("--make-hsm-keys").stdout
     assert owners() == {NOBODY}
