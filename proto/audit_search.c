@@ -133,9 +133,11 @@ bool kl_audit_gap(const struct kl_audit_query *q, enum kl_audit_gap kind, uint64
         [KL_GAP_REPLACED] = {"replaced", "the node was replaced or restored without its audit log"},
         [KL_GAP_MOVED] = {"moved", "the vault has moved, and the node may have held it; a cluster "
                                    "administrator can ask the node with kluis audit search"},
-        [KL_GAP_ROTATED] = {"rotated", "the node's older audit files were rotated out or deleted"},
-        [KL_GAP_FILE_MISSING] = {"file_missing",
-                                 "an audit file was turned off, was deleted or cannot be read"},
+        [KL_GAP_ROTATED] = {"rotated",
+                            "the node's older audit files were deleted, compressed or renamed"},
+        [KL_GAP_FILE_MISSING] =
+            {"file_missing",
+             "an audit file is turned off, deleted, compressed, renamed or unreadable"},
         [KL_GAP_DROPPED] = {"dropped", "the node could not write some records, or has crashed"},
         [KL_GAP_SUMMARIZED] = {"summarized",
                                "repeated calls share a summary with other vaults; a cluster "

@@ -4,9 +4,12 @@
 #include "common/alloc.h"
 #include "common/bytes.h"
 #include "common/hash.h"
+#include "common/names.h"
 #include "server/runtime/clock.h"
 
 #include <fcntl.h>
+#include <limits.h>
+#include <stdio.h>
 #include <unistd.h>
 
 #define MAGIC UINT64_C(0x6b6c756973616331)
@@ -184,17 +187,53 @@ static void note_files(struct kl_coverage *c, const struct kl_trail_files *files
     kl_coverage_set(c, KL_COVERAGE_NEWEST, files->list[0].first_ms);
 }
 
+struct listing {
+    const struct kl_trail *trail;
+    const struct kl_trail_files *files;
+    struct kl_audit_search *search;
+    bool start_is_reported; /* A gap already covers the time before the oldest readable file. */
+};
+
+/* Reports a rotated file that the search does not read, because another program has compressed or
+ * renamed it. The time of its last write places it among the readable files. */
+static void report_unread(void *arg, const char *suffix)
+{
+    const struct listing *l = arg;
+    const struct kl_trail_file *list = l->files->list;
+    char path[PATH_MAX];
+    uint64_t age, changed_ms;
+    struct stat s;
+    size_t i = 0;
+
+    (void)snprintf(path, sizeof path, "%s%s", l->trail->path, suffix);
+    if ((suffix[0] == '.' && kl_number_parse(suffix + 1, 1, l->trail->files_max, &age) == KL_OK) ||
+        stat(path, &s) != 0 || s.st_size == 0) {
+        return;
+    }
+    changed_ms = (uint64_t)s.st_mtim.tv_sec * 1000 + (uint64_t)s.st_mtim.tv_nsec / 1000000;
+    while (i < l->files->n && list[i].changed_ms >= changed_ms) {
+        i++;
+    }
+    if (i < l->files->n) {
+        kl_audit_add_gap(l->search, KL_GAP_FILE_MISSING, list[i].first_ms,
+                         i == 0 ? changed_ms : list[i - 1].first_ms);
+    } else if (!l->start_is_reported) {
+        kl_audit_add_gap(l->search, KL_GAP_ROTATED, 0, i == 0 ? 0 : list[i - 1].first_ms);
+    }
+}
+
 static void report(struct kl_coverage *c, const struct kl_trail_files *files, bool losing,
                    struct kl_audit_search *s)
 {
     const uint64_t first_ms = c->values[KL_COVERAGE_FIRST];
     const uint64_t missing_ms = c->values[KL_COVERAGE_MISSING_FROM];
     const uint64_t began_ms = c->values[KL_COVERAGE_BEGAN];
+    const bool rotated = first_ms != 0 && (files->n == 0 || c->oldest_ms > first_ms);
 
     if (s->replacements > c->values[KL_COVERAGE_CARRIED]) {
         kl_audit_add_gap(s, KL_GAP_REPLACED, 0, began_ms);
     }
-    if (first_ms != 0 && (files->n == 0 || c->oldest_ms > first_ms)) {
+    if (rotated) {
         kl_audit_add_gap(s, KL_GAP_ROTATED, first_ms == UNKNOWN_MS ? 0 : first_ms, c->oldest_ms);
     }
     if (missing_ms != 0) {
@@ -209,6 +248,9 @@ static void report(struct kl_coverage *c, const struct kl_trail_files *files, bo
                              i == 0 ? 0 : file[-1].first_ms);
         }
     }
+    /* In a directory that cannot be listed, the other checks still notice most rotations. */
+    (void)kl_rotated_each(c->trail->path, report_unread,
+                          &(struct listing){c->trail, files, s, rotated});
     if (losing) {
         kl_audit_add_gap(s, KL_GAP_DROPPED, files->n == 0 ? 0 : files->list[0].first_ms, 0);
     }

@@ -574,7 +574,7 @@ enum kl_status kl_long_term_add_gaps(struct kl_long_term *l, bool check_files,
                                      struct kl_audit_search *s)
 {
     const char *reason =
-        "the node's older audit files were rotated out or deleted, and its long-term log "
+        "the node's older audit files were deleted, compressed or renamed, and its long-term log "
         "has no reads, sets, logins or refused calls";
     enum kl_status st = KL_OK;
 

@@ -605,7 +605,7 @@ uint64_t kl_trail_last_ms(const struct kl_trail *t)
 }
 
 /* Opens and describes PATH, or PATH.age for a rotated file. Returns KL_NOT_FOUND if it is missing,
- * protected or not a regular file; pipes and devices are never opened. */
+ * protected, compressed or not a regular file; pipes and devices are never opened. */
 static enum kl_status open_file(const char *path, unsigned age, struct kl_trail_file *out, int *fd)
 {
     char name[PATH_MAX + 16], head[HEAD_LEN + 1] = "";
@@ -622,6 +622,10 @@ static enum kl_status open_file(const char *path, unsigned age, struct kl_trail_
     if (fstat(*fd, &s) != 0 || pread(*fd, head, HEAD_LEN, 0) < 0) {
         (void)close(*fd);
         return KL_IO;
+    }
+    if (head[0] != '{' && kl_fd_is_compressed(*fd)) {
+        (void)close(*fd);
+        return KL_NOT_FOUND;
     }
     out->age = age;
     out->first_ms = time_of(head, HEAD_LEN);

@@ -5,6 +5,8 @@
  *
  * Files are ordered by their record numbers, not by name. The expected range of records comes from
  * PATH.chain, which the node writes, or from --first and --last when only copies of the log exist.
+ * A compressed file is not read. It may fill one gap between the others, which is then reported as
+ * not verified instead of as removed.
  */
 #include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
@@ -12,6 +14,7 @@
 #include "client/cli/util/util.h"
 #include "common/alloc.h"
 #include "common/formats/chain.h"
+#include "common/fs/rotation.h"
 #include "common/names.h"
 
 #include <errno.h>
@@ -25,11 +28,13 @@ enum {
         1000,            /* how many leading lines of a file are searched for an authentic record */
     AHEAD_MAX = 1 << 30, /* how many records the node may have added since PATH.chain was read */
     KEY_FILE_MAX = 4096,
+    PARTS_MAX = 10000,
 };
 
 struct part {
     const char *path;
     FILE *file;
+    struct stat status;
     uint64_t first; /* the record number that line 1 should have; 0 if no record is authentic */
     unsigned long line;
     char text[LINE_MAX_LEN];
@@ -44,9 +49,14 @@ struct check {
     struct kl_chain chain; /* positioned at the next expected record */
     uint64_t first, last;  /* the range of records that must be present */
     uint64_t kept; /* the oldest record that the node retains; it dropped earlier ones itself */
-    struct part *parts[KL_CLI_FILES_MAX + 1];
+    struct part *parts[PARTS_MAX];
     size_t parts_n;
+    unsigned compressed; /* how many compressed files can still explain a gap */
+    int code;            /* the first failure to add a rotated file */
 };
+
+static const char other_files[] =
+    "; if a file was rotated to another folder or name, name all files of the log";
 
 static int wrong(const struct check *c, const struct part *p, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
@@ -119,13 +129,14 @@ static int explain(const struct check *c, const struct part *p)
     const bool is_old = is_authentic(c, &chain, line_of(p));
 
     kl_chain_close(&chain);
+    if (is_old && number > next) {
+        return wrong(c, p, "found record %llu instead of record %llu, which was removed or moved%s",
+                     number, next, p->line == 1 ? other_files : "");
+    }
     if (is_old) {
-        return wrong(
-            c, p,
-            number > next
-                ? "found record %llu instead of record %llu, which was removed or moved"
-                : "found record %llu instead of record %llu; this line was duplicated or moved",
-            number, next);
+        return wrong(c, p,
+                     "found record %llu instead of record %llu; this line was duplicated or moved",
+                     number, next);
     }
     return number == next
                ? wrong(c, p, "record %llu was changed", next)
@@ -154,30 +165,48 @@ static int check_part(struct check *c, struct part *p)
                                  "OpenSSL failed to compute the HMAC of an audit record");
 }
 
+/* Returns true, and reports the gap, if a compressed file may hold the records from `next` up to,
+ * but not including, `end`. */
+static bool may_be_compressed(struct check *c, uint64_t next, uint64_t end)
+{
+    if (next >= end || c->compressed == 0) {
+        return false;
+    }
+    c->compressed--;
+    kl_cli_fall_short(c->cli,
+                      "records %llu to %llu were not verified; a compressed file may hold them",
+                      (unsigned long long)next, (unsigned long long)end - 1);
+    return true;
+}
+
 static int check_all(struct check *c)
 {
     struct part *oldest = c->parts[0];
     int code = KL_CLI_OK;
 
     oldest->line = 1;
-    if (oldest->first > c->first) {
+    if (oldest->first > c->first && !may_be_compressed(c, c->first, oldest->first)) {
         return wrong(c, oldest,
                      "the audit log begins with record %llu, but must begin with %llu: older "
-                     "records are missing",
-                     (unsigned long long)oldest->first, (unsigned long long)c->first);
-    }
-    if (go_to(c, &c->chain, oldest->first) != KL_OK) {
-        return kl_cli_complain(c->cli, KL_CLI_INTERNAL,
-                               "OpenSSL failed to compute the HMAC of an audit record");
+                     "records are missing%s",
+                     (unsigned long long)oldest->first, (unsigned long long)c->first, other_files);
     }
     for (size_t i = 0; code == KL_CLI_OK && i < c->parts_n; i++) {
-        code = check_part(c, c->parts[i]);
+        struct part *p = c->parts[i];
+
+        if ((i == 0 || may_be_compressed(c, c->chain.next, p->first)) &&
+            go_to(c, &c->chain, p->first) != KL_OK) {
+            return kl_cli_complain(c->cli, KL_CLI_INTERNAL,
+                                   "OpenSSL failed to compute the HMAC of an audit record");
+        }
+        code = check_part(c, p);
     }
-    if (code == KL_CLI_OK && c->chain.next <= c->last) {
+    if (code == KL_CLI_OK && c->chain.next <= c->last &&
+        !may_be_compressed(c, c->chain.next, c->last + 1)) {
         return wrong(
             c, c->parts[c->parts_n - 1],
-            "the audit log ends with record %llu, but must continue to %llu: the end was cut off",
-            (unsigned long long)c->chain.next - 1, (unsigned long long)c->last);
+            "the audit log ends with record %llu, but must continue to %llu: the end was cut off%s",
+            (unsigned long long)c->chain.next - 1, (unsigned long long)c->last, other_files);
     }
     return code;
 }
@@ -203,13 +232,66 @@ static void find_first(const struct check *c, struct part *p)
     kl_chain_close(&chain);
 }
 
-/* Opens a log file and inserts it in record order. Files without an authentic record are skipped,
- * such as empty files and those written with audit_format = kluis. */
+/* Reports a file that cannot be verified. With --first, the user asks for a range of records, so a
+ * file that was not named matters only if records are missing. */
+static void leave_out(struct check *c, const struct part *p, bool looked_for)
+{
+    const bool compressed = kl_fd_is_compressed(fileno(p->file));
+    const char *why = compressed ? "it is compressed; copy the log, and decompress this file there"
+                                 : "no record in it was made with this key; files written with "
+                                   "audit_format = kluis cannot be verified";
+
+    c->compressed += compressed;
+    if (looked_for && c->cli->args.given[KL_OPT_FIRST]) {
+        kl_cli_warn(c->cli, "%s: left out, because %s\n", p->path, why);
+    } else {
+        kl_cli_fall_short(c->cli, "%s: left out, because %s%s", p->path, why,
+                          looked_for && !compressed ? "; give --first to verify only the others"
+                                                    : "");
+    }
+}
+
+/* Returns true if the file is already open, as after a rotation during this command. */
+static bool is_open(const struct check *c, const struct part *p)
+{
+    for (size_t i = 0; i < c->parts_n; i++) {
+        if (c->parts[i]->status.st_ino == p->status.st_ino &&
+            c->parts[i]->status.st_dev == p->status.st_dev) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns true if the file has records to verify. Reports any other file that is not empty. */
+static bool is_usable(struct check *c, struct part *p, bool looked_for)
+{
+    find_first(c, p);
+    if (p->first == 0 && p->line != 0) {
+        leave_out(c, p, looked_for);
+    } else if (p->first != 0 && looked_for && p->first < c->kept && c->first >= c->kept) {
+        kl_cli_warn(c->cli,
+                    "%s: left out, because the node's log now begins with record %llu; to verify "
+                    "this older file, name it and give --first and --last\n",
+                    p->path, (unsigned long long)c->kept);
+        return false;
+    }
+    return p->first != 0;
+}
+
+/* Opens a log file and inserts it in record order. */
 static int add_part(struct check *c, const char *path, bool looked_for)
 {
-    struct part *p = kl_cli_alloc(c->cli, sizeof *p);
+    struct part *p;
     size_t i;
 
+    if (c->parts_n == PARTS_MAX) {
+        return kl_cli_complain(c->cli, KL_CLI_USAGE,
+                               "the log has more than %d files; verify it in parts, with --first "
+                               "and --last",
+                               PARTS_MAX);
+    }
+    p = kl_cli_alloc(c->cli, sizeof *p);
     *p = (struct part){.path = path, .file = fopen(path, "re")};
     if (p->file == NULL) {
         return looked_for && errno == ENOENT
@@ -217,17 +299,15 @@ static int add_part(struct check *c, const char *path, bool looked_for)
                    : kl_cli_complain(c->cli, KL_CLI_LOCAL_IO, "cannot read %s: %s", path,
                                      strerror(errno));
     }
-    find_first(c, p);
-    if (p->first == 0 && p->line != 0) {
-        kl_cli_warn(c->cli,
-                    "%s: left out, because no record in it was made with this key; files written "
-                    "with audit_format = kluis cannot be verified\n",
-                    path);
-    }
-    /* Also skip rotated files that are older than the range the node retains. */
-    if (p->first == 0 || (looked_for && p->first < c->kept)) {
+    if ((fstat(fileno(p->file), &p->status) == 0 && is_open(c, p)) ||
+        !is_usable(c, p, looked_for)) {
+        const int code = ferror(p->file)
+                             ? kl_cli_complain(c->cli, KL_CLI_LOCAL_IO, "cannot read %s: %s", path,
+                                               strerror(errno))
+                             : KL_CLI_OK;
+
         (void)fclose(p->file);
-        return KL_CLI_OK;
+        return code;
     }
     for (i = c->parts_n++; i > 0 && c->parts[i - 1]->first > p->first; i--) {
         c->parts[i] = c->parts[i - 1];
@@ -252,6 +332,13 @@ static const char *beside(const struct check *c, const char *suffix)
     return path;
 }
 
+static void add_rotated(void *check, const char *suffix)
+{
+    struct check *c = check;
+
+    c->code = c->code == KL_CLI_OK ? add_part(c, beside(c, suffix), true) : c->code;
+}
+
 /* Opens the log files. The current file is opened first, so that a rotation in the meantime cannot
  * hide records. */
 static int open_parts(struct check *c)
@@ -266,22 +353,29 @@ static int open_parts(struct check *c)
             code = add_part(c, args->files[i], false);
         }
     }
-    for (unsigned i = 1; c->all && code == KL_CLI_OK && i <= KL_AUDIT_FILES_MAX; i++) {
-        char suffix[16];
-
-        (void)snprintf(suffix, sizeof suffix, ".%u", i);
-        code = add_part(c, beside(c, suffix), true);
+    if (code == KL_CLI_OK && c->all) {
+        code = kl_rotated_each(c->path, add_rotated, c)
+                   ? c->code
+                   : kl_cli_complain(c->cli, KL_CLI_LOCAL_IO,
+                                     "cannot list the folder of %s: %s; name all files of the log",
+                                     c->path, strerror(errno));
     }
-    return code == KL_CLI_OK && c->parts_n == 0
-               ? kl_cli_complain(c->cli, KL_CLI_BAD_INPUT,
-                                 "%s: there is no record that was made with this key", c->path)
-               : code;
+    if (code != KL_CLI_OK || c->parts_n != 0) {
+        return code;
+    }
+    return c->compressed != 0
+               ? kl_cli_complain(c->cli, KL_CLI_PARTIAL,
+                                 "%s: nothing was verified, because only compressed files remain",
+                                 c->path)
+               : kl_cli_complain(c->cli, KL_CLI_BAD_INPUT,
+                                 "%s: there is no record that was made with this key", c->path);
 }
 
 /* ---------------------------------------------------------------- key and expected records */
 
 /* Derives the base path from the first argument: "audit.log" for audit.log.3, audit.log.key or
- * audit.log.chain. */
+ * audit.log.chain. A name such as audit.log-20260302 could also be that of a current file, so it
+ * is shortened only if a .chain file confirms the result. */
 static void find_path(struct check *c)
 {
     const char *path = c->cli->args.files[0];
@@ -292,6 +386,13 @@ static void find_path(struct check *c)
     }
     n = path[n] != '\0' && path[n - 1] == '.' ? n - 1 : strlen(path);
     n -= ends_with(path, ".key") ? 4 : ends_with(path, ".chain") ? 6 : 0;
+    for (size_t i = n; i > 0; i--) {
+        if ((i == n || kl_is_rotation_suffix(path + i)) &&
+            access(kl_cli_format(c->cli, "%.*s.chain", (int)i, path), F_OK) == 0) {
+            n = i;
+            break;
+        }
+    }
     c->path = kl_cli_copy_text(c->cli, path, n);
     c->all = c->cli->args.files_n == 1 && path[n] == '\0';
 }
@@ -378,7 +479,7 @@ static int print_result(const struct check *c)
         {"RESULT", "result"}, {"FIRST", "firstRecord"}, {"LAST", "lastRecord"}, {"FILES", "files"}};
     json_t *out = kl_cli_must(json_object());
 
-    kl_cli_put(out, "result", kl_cli_text("whole"));
+    kl_cli_put(out, "result", kl_cli_text(c->cli->shortfall == KL_CLI_OK ? "whole" : "partial"));
     kl_cli_put(out, "firstRecord", kl_cli_integer(c->parts[0]->first));
     kl_cli_put(out, "lastRecord", kl_cli_integer(c->chain.next - 1));
     kl_cli_put(out, "files", kl_cli_integer(c->parts_n));

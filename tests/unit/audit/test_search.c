@@ -4,6 +4,7 @@
 #include "server/audit/line.h"
 #include "server/audit/repeats.h"
 
+#include <fcntl.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <string.h>
@@ -222,6 +223,51 @@ TEST(search, deleted_files)
     CHECK_EQ(gaps_between(audit, 40, 99), 1u << KL_GAP_FILE_MISSING);
     trail_free(&files);
     kl_audit_free(audit);
+}
+
+/* Sets the time of a file's last write to that of a record. */
+static void date_file(const char *path, const char *suffix, unsigned number)
+{
+    const struct timespec at = {.tv_sec = (time_t)(START_MS / 1000 + number)};
+    char name[TRAIL_PATH_LEN + 16];
+
+    (void)snprintf(name, sizeof name, "%s%s", path, suffix);
+    CHECK_EQ(utimensat(AT_FDCWD, name, (struct timespec[]){at, at}, 0), 0);
+}
+
+/* A file that another program has compressed or renamed is a gap for its period, even if the
+ * remaining files have consecutive numbers. */
+TEST(search, unread_files)
+{
+    static const char *const names[] = {".3", ".2", ".1"}, *const unread[] = {".2.gz", "-20260301"};
+    char path[TRAIL_PATH_LEN];
+    struct kl_audit_options o;
+    struct kl_audit *audit;
+
+    for (size_t k = 0; k < sizeof unread / sizeof unread[0]; k++) {
+        trail_path(path);
+        o = trail_options(path);
+        audit = trail_open(&o);
+        for (unsigned i = 0; i < 3; i++) {
+            put_some(audit, 10 * i + 1, 10 * i + 2);
+            (void)gaps_between(audit, 0, 99);
+            trail_move(path, "", names[i]);
+            date_file(path, names[i], 10 * i + 2);
+        }
+        put_some(audit, 31, 32);
+        kl_audit_free(audit);
+        audit = trail_open(&o);
+        CHECK_EQ(gaps_between(audit, 0, 99), 0);
+        trail_move(path, ".2", unread[k]);
+        trail_move(path, ".3", ".2");
+        CHECK_EQ(gaps_between(audit, 11, 12), 1u << KL_GAP_FILE_MISSING);
+        CHECK_EQ(gaps_between(audit, 22, 99), 0);
+        /* A compressed file may also have the name of a plain one. */
+        trail_move(path, ".2", ".3");
+        trail_move(path, unread[k], ".2");
+        CHECK_EQ(gaps_between(audit, 11, 12), k == 0 ? 1u << KL_GAP_FILE_MISSING : 0);
+        kl_audit_free(audit);
+    }
 }
 
 /* A search whose file is rotated out reports that, even if a new file has the same inode. */

@@ -8,7 +8,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-enum { WHOLE = 0, WRONG = 7, LOCAL_IO = 8, SAID_MAX = 2000 };
+enum { WHOLE = 0, WRONG = 7, LOCAL_IO = 8, PARTIAL = 10, SAID_MAX = 2000 };
 
 static void check_says(const char *words, int code, const char *text)
 {
@@ -124,10 +124,11 @@ TEST(verify, old_files_go)
 }
 
 /* After a change of audit_format, unchained lines are in separate files, which verification
- * skips. */
+ * reports as left out, unless --first asks only for the others. */
 TEST(verify, change_of_format)
 {
     char path[TRAIL_PATH_LEN];
+    char words[SAID_MAX];
     struct kl_audit_options azure;
     struct kl_audit_options kluis;
 
@@ -136,11 +137,93 @@ TEST(verify, change_of_format)
     kluis.format = KL_AUDIT_KLUIS;
     trail_run(&kluis, 5);
     trail_run(&azure, 5);
-    check_says(path, WHOLE, "whole\t1\t5\t1");
+    check_says(path, PARTIAL, "partial\t1\t5\t1");
+    check_says(path, PARTIAL, ".1: left out, because no record in it was made with this key");
+    (void)snprintf(words, sizeof words, "--first 1 %s", path);
+    check_says(words, WHOLE, "whole\t1\t5\t1");
+    (void)snprintf(words, sizeof words, "--first 1 %s %s.1", path, path);
+    check_says(words, PARTIAL, ".1: left out");
     trail_run(&kluis, 5);
     trail_run(&azure, 5);
     /* The unchained period breaks the sequence, so older files no longer count. */
-    check_says(path, WHOLE, "whole\t6\t10\t1");
+    (void)snprintf(words, sizeof words, "--first 6 %s", path);
+    check_says(words, WHOLE, "whole\t6\t10\t1");
+    check_says(words, WHOLE, ".2: left out, because the node's log now begins with record 6");
+}
+
+/* Writes the records 1 to 20, five to a file, and rotates the files as logrotate would. */
+static void write_rotated(char path[TRAIL_PATH_LEN])
+{
+    static const char *const names[] = {"-20260301", ".1", "_2026-03-03"};
+    struct kl_audit_options o;
+
+    trail_path(path);
+    o = trail_options(path);
+    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
+        trail_run(&o, 5);
+        trail_move(path, "", names[i]);
+    }
+    trail_run(&o, 5);
+}
+
+/* Files with a date in their name belong to the log. For another name, the error has the remedy. */
+TEST(verify, dated_files)
+{
+    char path[TRAIL_PATH_LEN];
+    char words[SAID_MAX];
+
+    write_rotated(path);
+    check_says(path, WHOLE, "whole\t1\t20\t4");
+    trail_move(path, ".1", ".old");
+    check_says(path, WRONG, "record 6, which was removed or moved; if a file was rotated to");
+    (void)snprintf(words, sizeof words, "%s-20260301 %s.old %s %s_2026-03-03", path, path, path,
+                   path);
+    check_says(words, WHOLE, "whole\t1\t20\t4");
+}
+
+/* A compressed file is named, wherever it belongs, and its records are not reported as removed. */
+TEST(verify, compressed_files)
+{
+    static const char *const cases[][2] = {{"-20260301", "records 1 to 5 were not verified"},
+                                           {".1", "records 6 to 10 were not verified"},
+                                           {"", "records 16 to 20 were not verified"}};
+    char path[TRAIL_PATH_LEN];
+    char words[SAID_MAX];
+    struct kl_audit_options o;
+
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        write_rotated(path);
+        trail_move(path, cases[i][0], ".2.gz");
+        o = trail_options(path);
+        trail_run(&o, 0);
+        check_says(path, PARTIAL, ".2.gz: left out, because it is compressed");
+        check_says(path, PARTIAL, cases[i][1]);
+        (void)snprintf(words, sizeof words, "--first 1 %s", path);
+        check_says(words, PARTIAL, cases[i][1]);
+    }
+    (void)snprintf(words, sizeof words, "%s.2.gz", path);
+    check_says(words, PARTIAL, "nothing was verified");
+}
+
+/* A compressed file explains one gap, and excuses no change in the other files. */
+TEST(verify, compressed_file_hides_no_change)
+{
+    char path[TRAIL_PATH_LEN];
+    char words[SAID_MAX];
+    struct trail_files files;
+
+    write_rotated(path);
+    trail_move(path, "-20260301", "-20260301.gz");
+    (void)snprintf(words, sizeof words, "--first 6 %s", path);
+    check_says(words, WHOLE, "whole\t6\t20\t3");
+    trail_move(path, "_2026-03-03", ".away");
+    check_says(path, WRONG, "record 11, which was removed");
+    trail_move(path, ".away", "_2026-03-03");
+    trail_read(path, &files);
+    files.list[0].text[20] ^= 1;
+    trail_put(files.list[0].path, files.list[0].text, files.list[0].n);
+    check_says(path, WRONG, "record 6 was changed");
+    trail_free(&files);
 }
 
 /* ---- a thousand changes ---- */

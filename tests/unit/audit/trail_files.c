@@ -3,6 +3,7 @@
 
 #include "tests/unit/client/cli_run.h"
 
+#include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
@@ -132,6 +133,17 @@ void trail_put(const char *path, const void *p, size_t n)
     CHECK(f != NULL);
     CHECK_EQ(fwrite(p, 1, n, f), n);
     CHECK_EQ(fclose(f), 0);
+}
+
+void trail_move(const char *path, const char *from, const char *to)
+{
+    char command[3 * TRAIL_PATH_LEN];
+
+    (void)snprintf(command, sizeof command,
+                   "old='%s%s' new='%s%s'; case $new in *.gz) gzip -c \"$old\" >\"$new\" && "
+                   "touch -r \"$old\" \"$new\" && rm \"$old\" ;; *) mv \"$old\" \"$new\" ;; esac",
+                   path, from, path, to);
+    CHECK_EQ(system(command), 0);
 }
 
 int trail_verify(const char *words, char *err, size_t err_len)
