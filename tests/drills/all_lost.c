@@ -17,6 +17,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/prctl.h>
+#include <sys/stat.h>
 #include <sys/wait.h>
 #include <time.h>
 #include <unistd.h>
@@ -189,6 +190,8 @@ static void restore_nodes(struct drill *d)
     char output[TEXT_LEN];
 
     (void)snprintf(archive, sizeof archive, "%s/archive", cluster_dir(d->cluster));
+    /* With a directory of its own, kluisd stays the user who can read the archive. */
+    (void)mkdir(cluster_data_dir(d->cluster, 0), 0700);
     if (site_run((const char *[]){cluster_program(d->cluster), "restore", "--config",
                                   cluster_config(d->cluster, 0), "--from", archive, NULL},
                  output, sizeof output) != 0 ||

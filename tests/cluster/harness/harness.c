@@ -365,6 +365,14 @@ static void name_files(struct cluster *c, unsigned i, const struct cluster_optio
                    c->place == NULL ? ports[1] : (unsigned)CLUSTER_PLACED_PEER_PORT);
 }
 
+/* Creates the directory first, because kluisd would otherwise become the owner of its parent. That
+ * may be the user of the containers, who cannot reach it from outside them. */
+static void join(struct cluster *c, const struct node *n)
+{
+    (void)mkdir(n->data, 0700);
+    make(c, (const char *[]){"--join", "--config", n->config, NULL}, NULL, 0);
+}
+
 unsigned cluster_grow(struct cluster *c, const struct cluster_options *o)
 {
     unsigned i = c->n;
@@ -378,7 +386,7 @@ unsigned cluster_grow(struct cluster *c, const struct cluster_options *o)
     c->n++;
     make_certificate(c, i, i + 1);
     harness_write_config(c, i, o);
-    make(c, (const char *[]){"--join", "--config", c->nodes[i].config, NULL}, NULL, 0);
+    join(c, &c->nodes[i]);
     return i;
 }
 
@@ -798,7 +806,7 @@ void cluster_wipe(struct cluster *c, unsigned node)
         harness_die("node %u runs", node + 1);
     }
     (void)nftw(n->data, remove_one, 16, FTW_DEPTH | FTW_PHYS);
-    make(c, (const char *[]){"--join", "--config", n->config, NULL}, NULL, 0);
+    join(c, n);
 }
 
 bool cluster_log_has(const struct cluster *c, unsigned node, const char *text)
