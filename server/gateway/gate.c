@@ -269,6 +269,17 @@ static const struct kl_gate_route *find(struct kl_exchange *x, const char *metho
     return route == NULL && strcmp(method, "HEAD") == 0 ? find_exact(x, "GET", path) : route;
 }
 
+/* Azure's paths for issuers and contacts hide the certificates that have those names. A tilde before
+ * such a name, which no object's name has, selects the certificate. */
+static void unescape_name(struct kl_exchange *x, const struct path *path)
+{
+    if (x->route != NULL && path->n > 1 && x->args[0] == path->segments[1] &&
+        x->args[0][0] == '~' && strcasecmp(path->segments[0], "certificates") == 0 &&
+        (strcasecmp(x->args[0], "~issuers") == 0 || strcasecmp(x->args[0], "~contacts") == 0)) {
+        x->args[0]++;
+    }
+}
+
 /* Sets x->route to the matching route or NULL. Returns false if the path is malformed. */
 static bool find_route(struct kl_exchange *x, struct path *path)
 {
@@ -284,6 +295,7 @@ static bool find_route(struct kl_exchange *x, struct path *path)
         memmove(&path->segments[1], &path->segments[2], (path->n - 1) * sizeof path->segments[0]);
         x->route = find(x, x->head->method, path);
     }
+    unescape_name(x, path);
     return true;
 }
 

@@ -31,6 +31,22 @@ static json_t *schedule_json(struct kl_exchange *x, const Kluis__V1__BackupSched
                      time_or_null(x, s->failed_ms), "failure", or_null(s->failure));
 }
 
+/* Returns true if this node is, or is connected to, a node that keeps data in the region. A mirror
+ * that is down has no lag until the next write. */
+static bool reaches_region(const struct kl_node_view *node, const char *region)
+{
+    for (size_t i = 0; i < node->nodes_n; i++) {
+        const struct kl_node_info *other = &node->nodes[i];
+
+        if (!other->witness && (other->marks & KL_NODE_REMOVED) == 0 &&
+            strcmp(other->region, region) == 0 &&
+            (other->node_id == node->node_id || node->connected(node->ctx, other->node_id))) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void kl_arm_vault_placement(struct kl_exchange *x)
 {
     const Kluis__V1__Vault *v = kl_arm_vault(x);
@@ -43,8 +59,9 @@ void kl_arm_vault_placement(struct kl_exchange *x)
             kl_ip_format(&ip, address);
         }
         kl_gate_answer(x, 200, "",
-                       json_pack("{s:s, s:s?, s:I, s:s, s:s?, s:s?, s:I, s:s?, s:o}", "home",
-                                 v->location, "mirror", or_null(v->mirror), "mirrorLagEntries",
+                       json_pack("{s:s, s:s?, s:b, s:I, s:s, s:s?, s:s?, s:I, s:s?, s:o}", "home",
+                                 v->location, "mirror", or_null(v->mirror), "mirrorConnected",
+                                 reaches_region(x->o->node, v->mirror), "mirrorLagEntries",
                                  (json_int_t)v->mirror_lag, "leaderRegion", v->leader_region,
                                  "leader", or_null(v->leader_node), "clientAddress",
                                  or_null(address), "sizeBytes", (json_int_t)v->size_bytes,

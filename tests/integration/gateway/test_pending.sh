@@ -25,6 +25,17 @@ gives 'b 6' '"\(.tags.a) \(.policy.x509_props.validity_months)"' PATCH $c/wait/ 
 refuses '400 BadParameter' 'not exportable' PATCH $c/wait/policy '{"key_props":{"exportable":true}}'
 gives '6 false' '"\(.x509_props.validity_months) \(.key_props.exportable)"' GET $c/wait/policy
 
+# ---- A tilde selects a certificate whose name the paths of issuers and contacts hide.
+for name in issuers Contacts; do
+    gives inProgress .status POST $c/$name/create "$(policy Unknown)"
+    gives $name "$names" GET "$c/~$name/versions"
+    gives "$name" '.id | split("/")[4]' GET "$c/~$name"
+    gives true '.scheduledPurgeDate > .deletedDate' DELETE "$c/~$name"
+    kluis certificate purge --vault-name team --name $name -o none
+done
+refuses '404 CertificateIssuerNotFound' '' GET $c/issuers/versions
+refuses '400 BadParameter' 'invalid name' GET "$c/~wait"
+
 # ---- It is deleted and recovered with its key.
 gives true '.scheduledPurgeDate > .deletedDate' DELETE $c/wait
 refuses '404 CertificateNotFound' wait GET $c/wait
