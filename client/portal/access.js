@@ -4,6 +4,7 @@ import { ask, checkbox, group, input, select } from './dialog.js';
 import {
   actions, badge, button, code, done, failure, h, heading, link, nothing, notice, refreshButton, table,
 } from './dom.js';
+import { askForRole, ifLacking, scopeOfVault } from './errors.js';
 import { principalOf } from './groups.js';
 import { KINDS } from './kinds.js';
 import { changeVault, findVault } from './vaults.js';
@@ -80,7 +81,10 @@ function editPolicy(vault, title, policy) {
 
 async function policies(vault) {
   const list = vault.properties.accessPolicies;
-  if (!list) throw new Error('You do not have permission to view the access policies of this vault.');
+  if (!list) {
+    throw new Error(`You do not have permission to view the access policies of this vault.\n${
+      askForRole(whoami().id, 'Reader', scopeOfVault(vault.name))}`);
+  }
   if (list.length === 0) return nothing('This vault has no access policies.');
   const { name, cell } = await namesOf(list.map((policy) => policy.objectId));
   return table('Access policies', {
@@ -96,6 +100,12 @@ async function policies(vault) {
 
 // ---- roles
 
+// The roles that Key Vault Data Access Administrator may assign and remove.
+const DATA_ROLES = /^Key Vault (Administrator|Reader|(Secrets|Crypto) (User|Officer)|Certificates Officer|Crypto Service Encryption User)$/;
+
+const ifNoAssigner = (role, scope) => ifLacking(whoami().id,
+  DATA_ROLES.test(role) ? 'Key Vault Data Access Administrator' : 'Role Based Access Control Administrator', scope);
+
 function assignRole(vault, roles) {
   const options = roles.map((role) => [role.id, role.properties.roleName]).sort((a, b) => a[1].localeCompare(b[1]));
   ask({
@@ -104,7 +114,8 @@ function assignRole(vault, roles) {
     submit: 'Assign',
     async work(data) {
       const properties = { principalId: await principalOf(data, ASSIGNEES), roleDefinitionId: data.get('role') };
-      await management.call('PUT', `${vault.id}${AUTHORIZATION}/roleAssignments/${crypto.randomUUID()}`, { properties });
+      await management.call('PUT', `${vault.id}${AUTHORIZATION}/roleAssignments/${crypto.randomUUID()}`, { properties })
+        .catch(ifNoAssigner(new Map(options).get(data.get('role')), vault.id));
       done('Assigned the role.');
     },
   });
@@ -122,7 +133,8 @@ async function assignments(vault, roles) {
     Role: role,
     Scope: (each) => (above(each) ? `Inherited from the ${above(each)}` : within(each)),
     Actions: (each) => !above(each) &&
-      actions(removeButton(`${role(each)} of ${name(each.principalId)}`, () => management.call('DELETE', each.id))),
+      actions(removeButton(`${role(each)} of ${name(each.principalId)}`,
+        () => management.call('DELETE', each.id).catch(ifNoAssigner(role(each), each.scope)))),
   }, list.sort((a, b) => name(a.principalId).localeCompare(name(b.principalId)) || role(a).localeCompare(role(b))));
 }
 

@@ -1,36 +1,19 @@
 // Manages the sign-in session and calls the REST API. Tokens are kept only in this module's variables.
+import { ApiError, advise, errorOf, graphAdvice, managementAdvice, vaultAdvice } from './errors.js';
 
 const DOMAIN = location.host.replace(/^management\./, '');
 const PORTAL_ID = '6b6c7569-7300-4000-8000-706f7274616c'; // the OAuth client_id for user sign-in
 const VERSIONS = { vault: '7.4', management: '2023-07-01', graph: null };
 const PAUSES_MS = [250, 1000, 2000, 4000];
+const RETRY_MS = 20_000; // A node itself waits 30 s for a leader, so such a failure is final.
 const ANSWER_MS = 120_000;
 const RENEW_BEFORE_MS = 60_000;
-
-export class ApiError extends Error {
-  constructor(status, message, code) {
-    super(message);
-    this.status = status;
-    this.code = code;
-  }
-}
 
 // Returns a catch() handler that turns a 403 error into `value` and rethrows any other error.
 export const ifForbidden = (value) => (error) => {
   if (error.status !== 403) throw error;
   return value;
 };
-
-function errorOf(status, body) {
-  const text = body?.error?.message ?? body?.error_description ?? `The node answered with status ${status}.`;
-  // Remove the error numbers and links that are meant for Azure's clients, and repeated text.
-  const plain = text
-    .replace(/^AADSTS\d+: ((Error validating|Invalid client)[^:]*: )?/, '')
-    .replace(/^Invalid \$filter: /, '')
-    .replace(/\s(For help|For more details|Follow this link) .*$/s, '')
-    .replace(/^([^:]+): \w+: \1\.$/i, '$1.');
-  return new ApiError(status, plain.replace(/^./, (first) => first.toUpperCase()), body?.error?.innererror?.code ?? body?.error?.code);
-}
 
 // Returns a function that gives the remaining milliseconds. It needs both clocks, because the wall clock can be
 // set back, and the browser's monotonic clock stops while the computer sleeps.
@@ -63,6 +46,7 @@ export function withEtagOf(body, derived) {
 
 // Sends a request. Retries while the node is unreachable or busy, unless `ended` is aborted.
 async function send(url, options, ended) {
+  const left = countdown(RETRY_MS);
   for (let attempt = 0; ; attempt++) {
     const signal = AbortSignal.any([AbortSignal.timeout(ANSWER_MS), ended]);
     let error;
@@ -76,7 +60,7 @@ async function send(url, options, ended) {
       error = new ApiError(0, `${url.host} does not answer, or this browser does not trust its certificate.`);
     }
     ended.throwIfAborted();
-    if (![0, 429, 503].includes(error.status) || attempt === PAUSES_MS.length) throw error;
+    if (![0, 429, 503].includes(error.status) || attempt === PAUSES_MS.length || left() < 0) throw error;
     await new Promise((resolve) => setTimeout(resolve, PAUSES_MS[attempt]));
   }
 }
@@ -153,56 +137,16 @@ function tokenFor(own, audience) {
   return token;
 }
 
-// ---- advice after a refusal
-
-// These error codes mean that the caller lacks a permission. Other causes of a 403, such as a disabled
-// secret or purge protection, are not cured by a role.
-const NO_PERMISSION = ['ForbiddenByPolicy', 'AccessDenied', 'AuthorizationFailed', 'Authorization_RequestDenied'];
-const OFFICERS = { secret: 'Secrets', key: 'Crypto', certificate: 'Certificates' };
-
-const quoted = (word) => (/^[\w./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
-const assignment = (role, scope) => `kluis role assignment create --assignee ${quoted(whoami().id)} --role ${quoted(role)} --scope ${scope}`;
-
-// Returns a sentence and the command with which an administrator can assign a role. `scope` is a shell word.
-export const askForRole = (role, scope) => `To get access, ask an administrator to run:\n${assignment(role, scope)}`;
-
-function vaultAdvice(vault, path, message) {
-  const scope = `"$(kluis vault show --name ${vault} --query id)"`;
-  const [, kind, action] = message.match(/does not have (secret|key|certificate)s (\w+) permission/) ?? [];
-  if (path === '/auditrecords') {
-    return `${askForRole('Key Vault Contributor', scope)}\n${assignment('Key Vault Reader', scope)}\n` +
-      'If the vault uses access policies, you also need a policy that may list secrets, keys and certificates.';
-  }
-  if (!kind) return '';
-  const reads = ['get', 'list'].includes(action);
-  const role = reads && kind === 'secret' ? 'Secrets User' : reads ? 'Reader' : `${OFFICERS[kind]} Officer`;
-  // The command replaces the policy's permissions for this kind of object, so it names more than the missing one.
-  const permissions = reads ? 'get list' : action === 'purge' ? 'all purge' : 'all';
-  return `${askForRole(`Key Vault ${role}`, scope)}\nIf the vault uses access policies, this command replaces your ${kind} permissions instead:\n` +
-    `kluis vault set-policy --name ${vault} --object-id ${quoted(whoami().id)} --${kind}-permissions ${permissions}`;
-}
-
-function managementAdvice(method, path) {
-  const [subscription = '/'] = path.match(/^\/subscriptions\/[^/]+/) ?? [];
-  const [resource = subscription] = path.match(/^.*\/Microsoft\.KeyVault\/vaults\/[^/]+/) ?? [];
-  if (method === 'GET') return askForRole('Reader', quoted(decodeURIComponent(resource)));
-  if (path.endsWith('/purge')) return askForRole('Key Vault Purge Operator', quoted(subscription));
-  if (path.includes('/roleAssignments/')) return askForRole('User Access Administrator', quoted(decodeURIComponent(resource)));
-  // A vault that is created or recovered is not a scope yet.
-  const exists = method !== 'PUT' || path !== resource;
-  return askForRole('Key Vault Contributor', quoted(exists ? decodeURIComponent(resource) : subscription));
-}
-
-// Appends to a 403 error how the signed-in principal can get the missing permission.
-function advise(error, method, url) {
-  const [name] = url.hostname.split('.');
-  const advice = url.host === `${name}.vault.${DOMAIN}`
-    ? vaultAdvice(name, url.pathname, error.message)
-    : managementAdvice(method, url.pathname);
-  if (advice) error.message += `\n${advice}`;
-}
-
 // ---- calls
+
+// The API's paths for issuers and contacts hide the certificates with those names, which need a tilde.
+export const escapePath = (path) => path.replace(/^\/certificates\/(?=(issuers|contacts)(\/|$))/i, '$&~');
+
+function adviceFor({ audience }, method, { hostname, pathname }, error) {
+  const { id } = whoami();
+  if (audience === 'vault') return vaultAdvice(id, hostname.split('.')[0], pathname, error);
+  return audience === 'graph' ? graphAdvice(id, method) : managementAdvice(id, method, pathname);
+}
 
 class Host {
   constructor(name, audience = name) {
@@ -213,7 +157,7 @@ class Host {
   async call(method, path, body, conditions) {
     const own = session;
     if (!own) throw new ApiError(401, 'You are signed out.');
-    const url = new URL(this.origin + path);
+    const url = new URL(this.origin + escapePath(path));
     if (VERSIONS[this.audience]) url.searchParams.set('api-version', VERSIONS[this.audience]);
     try {
       const headers = {
@@ -225,7 +169,7 @@ class Host {
       return await send(url, { method, headers, body: JSON.stringify(body) }, own.life.signal);
     } catch (error) {
       if (error.status === 401 && session === own) signOut('Your session has ended. Sign in again.');
-      if (error.status === 403 && session === own && NO_PERMISSION.includes(error.code)) advise(error, method, url);
+      if (session === own) advise(error, () => adviceFor(this, method, url, error));
       throw error;
     }
   }

@@ -1,7 +1,7 @@
 // The Cluster page, which shows the health of regions and nodes, their replication lag, and the
 // changes of regions and moves of vaults that the cluster carries out.
 import { management } from './api.js';
-import { badge, count, h, heading, notice, quiet, refreshButton, table, time } from './dom.js';
+import { badge, count, fill, h, heading, notice, quiet, refreshButton, table, time } from './dom.js';
 
 const CERTIFICATE_DAYS = 30;
 const ARCHIVE_AGE_MAX_MS = 60_000; // The limit of the check "archive".
@@ -60,10 +60,12 @@ function problems({ nodes, groups, regions }) {
   ].filter(Boolean);
 }
 
-function nodeState({ answers, trouble, drained }) {
+function nodeState(node) {
+  const { answers, trouble, drained } = node;
   if (!answers) return badge('No answer', 'bad');
   if (trouble) return badge('Unhealthy', 'warn');
-  return drained ? badge('Drained') : badge('Up', 'good');
+  if (drained) return badge('Drained');
+  return problemsOf(node).length > 0 ? badge('Up, with problems', 'warn') : badge('Up', 'good');
 }
 
 // Describes a member's lag. A disconnected member is reported even without lag, since it would miss the next write.
@@ -101,11 +103,18 @@ function changeNotice({ action, region, started, step, stepsLeft }) {
   return notice([`${ACTIONS[action] ?? action} the region ${region}`, started && [' since ', time(started)], left, step && `: ${step}`]);
 }
 
-const regionsSection = (regions) => [
+function regionState({ name, state }, nodes) {
+  const own = nodes.filter((node) => node.region === name);
+  const silent = own.filter((node) => !node.answers).length;
+  if (silent === own.length && silent > 0) return [state !== 'active' && [stateBadge(state), ' '], badge('No answer', 'bad')];
+  return silent > 0 && state === 'active' ? badge(`Active, ${count(silent, 'node')} down`, 'warn') : stateBadge(state);
+}
+
+const regionsSection = ({ regions, nodes }) => [
   heading('h2', 'Regions'),
   table('Regions', {
     Name: (region) => region.name,
-    State: (region) => stateBadge(region.state),
+    State: (region) => regionState(region, nodes),
     Geography: (region) => region.geography,
     'Paired with': (region) => region.pair ?? 'None',
     Vaults: (region) => region.vaults.toLocaleString('en'),
@@ -132,23 +141,42 @@ const movesSection = (moves) => [
 
 const RESULTS = { passed: ['Passed', 'good'], failed: ['Failed', 'bad'] };
 
-// Loads after the rest of the page, because a silent node delays the checks.
-function checksSection() {
-  const section = h('div', {}, quiet('Checking the cluster…'));
-  management.get('/providers/Kluis.Cluster/checks').then(({ value }) => table('Checks', {
-    Check: (finding) => finding.check,
-    Result: (finding) => badge(...RESULTS[finding.result] ?? ['Not checked', 'warn']),
-    Nodes: (finding) => finding.nodes.join(', '),
-    Finding: ({ message, advice }) => [message, advice && h('div', {}, quiet(advice))],
-  }, value.toSorted((a, b) => (a.result === 'passed') - (b.result === 'passed'))))
-    .catch((error) => notice(`The checks could not be made: ${error.message}`, 'warn'))
-    .then((content) => section.replaceChildren(content));
-  return [heading('h2', 'Checks'), section];
+// The page is green only if the nodes report no problem, and every check was made and has passed.
+function verdictOf(findings, isHealthy) {
+  const named = (fits) => [...new Set(findings.filter(fits).map(({ check }) => check))];
+  const failed = named(({ result }) => result === 'failed');
+  const unknown = named(({ result }) => !RESULTS[result]);
+  if (failed.length + unknown.length === 0) return isHealthy && notice('All nodes are healthy, and all checks have passed.', 'good');
+  return notice([
+    isHealthy && 'The nodes report no problem. ',
+    failed.length > 0 && `${count(failed.length, 'check')} failed: ${failed.join(', ')}. `,
+    unknown.length > 0 && `Not checked: ${unknown.join(', ')}. `,
+    'See Checks below.',
+  ], failed.length > 0 ? 'bad' : 'warn');
+}
+
+const checksTable = (findings) => table('Checks', {
+  Check: (finding) => finding.check,
+  Result: (finding) => badge(...RESULTS[finding.result] ?? ['Not checked', 'warn']),
+  Nodes: (finding) => finding.nodes.join(', '),
+  Finding: ({ message, advice }) => [message, advice && h('div', {}, quiet(advice))],
+}, findings.toSorted((a, b) => (a.result === 'passed') - (b.result === 'passed')));
+
+// Returns the verdict and the section of the checks. They load after the rest of the page, because a silent node delays them.
+function checks(isHealthy) {
+  const verdict = h('div', { role: 'status' }, notice('Checking the cluster…'));
+  const section = h('div', {});
+  management.get('/providers/Kluis.Cluster/checks').then(({ value }) => {
+    fill(verdict, verdictOf(value, isHealthy));
+    fill(section, heading('h2', 'Checks'), checksTable(value));
+  }).catch((error) => fill(verdict, notice(`The checks could not be made: ${error.message}`, 'warn')));
+  return [verdict, section];
 }
 
 export async function clusterPage() {
   const cluster = await management.get('/providers/Kluis.Cluster/status');
   const found = problems(cluster);
+  const [verdict, checksSection] = checks(found.length === 0);
   function leader(group) {
     if (group.unreachableLeader) return [`${group.unreachableLeader} `, badge('No answer', 'warn')];
     if (!group.leader) return badge('No leader', 'bad');
@@ -159,9 +187,10 @@ export async function clusterPage() {
   return [
     heading('h1', 'Cluster', refreshButton()),
     h('p', {}, quiet([`${cluster.name} in ${cluster.geography}, as of `, time(Date.now() / 1000, 'medium')])),
-    found.length > 0 ? found.map((text) => notice(text, 'warn')) : notice('All nodes are healthy.', 'good'),
+    found.map((text) => notice(text, 'warn')),
+    verdict,
     cluster.topologyChange && changeNotice(cluster.topologyChange),
-    cluster.regions && regionsSection(cluster.regions),
+    cluster.regions && regionsSection(cluster),
     heading('h2', 'Replication'),
     table('Replication', {
       Data: groupName,
@@ -180,6 +209,6 @@ export async function clusterPage() {
       'Certificate expires': (node) => time(node.certificateExpires),
     }, cluster.nodes),
     cluster.moves?.length > 0 ? movesSection(cluster.moves) : null,
-    checksSection(),
+    checksSection,
   ];
 }

@@ -1,10 +1,10 @@
 // Reads the facts about a key or certificate that its list of versions lacks. Each needs a further
 // permission, so a failed call becomes a remark in place of its facts, and the page still works.
-import { lastPart, management, vaultHost, withEtagOf } from './api.js';
+import { ifForbidden, lastPart, management, vaultHost, withEtagOf } from './api.js';
 import { badge, code, count, quiet, remark } from './dom.js';
 import { fromBase64 } from './files.js';
 import { findVault } from './vaults.js';
-import { issuerOf } from './x509.js';
+import { namesOf } from './x509.js';
 
 const OPERATIONS = { wrapKey: 'Wrap key', unwrapKey: 'Unwrap key' };
 const DATE_UNITS = { Y: 'year', M: 'month', W: 'week', D: 'day' };
@@ -34,7 +34,7 @@ const pausedBadge = ({ attributes }) =>
 
 // ---- keys
 
-function modulusBits(n) {
+export function modulusBits(n) {
   const bytes = fromBase64(n);
   return (bytes.length - 1) * 8 + bytes[0].toString(2).length;
 }
@@ -49,14 +49,16 @@ async function aesBits(vault, name, version) {
 }
 
 // Returns the type, size or curve, and operations of a key's current version, named as in a request
-// to create it. The size of an AES key is undefined if it cannot be read.
+// to create it, and the `lifetime` that its rotation policy gives new versions. The size of an AES
+// key and the lifetime are undefined if they cannot be read.
 export async function keySettings(vault, name) {
   const bundle = await vaultHost(vault).get(`/keys/${name}`);
   const { kid, kty, crv, n, key_ops } = bundle.key;
   const key_size = kty.startsWith('oct')
     ? await aesBits(vault, name, lastPart(kid)).catch(() => undefined)
     : n && modulusBits(n);
-  return withEtagOf(bundle, { kty, crv, key_size, key_ops });
+  const span = (await vaultHost(vault).get(`/keys/${name}/rotationpolicy`).catch(ifForbidden()))?.attributes.expiryTime;
+  return withEtagOf(bundle, { kty, crv, key_size, key_ops, lifetime: span && spanText(span) });
 }
 
 async function aesSize(vault, name, version) {
@@ -88,9 +90,11 @@ async function rotationFacts(vault, name, current) {
   const when = trigger && (trigger.timeAfterCreate
     ? `${spanText(trigger.timeAfterCreate)} after creation`
     : `${spanText(trigger.timeBeforeExpiry)} before expiry`);
+  const never = trigger?.timeBeforeExpiry && !current.attributes.exp && [badge('Never rotates', 'warn'),
+    remark(`The policy rotates ${when}, but the current version has no expiry. Set one with Edit dates, or generate a version.`)];
   return {
     Rotation: [
-      when ? [`Automatic, ${when}`, pausedBadge(current)] : 'Not automatic',
+      never || (when ? [`Automatic, ${when}`, pausedBadge(current)] : 'Not automatic'),
       attributes.expiryTime && remark(`New versions expire after ${spanText(attributes.expiryTime)}.`),
     ],
   };
@@ -117,12 +121,27 @@ function renewal({ issuer, lifetime_actions: actions }, current) {
     remark('If the issuer is outside kluis, you must have the request signed and merge the result.')];
 }
 
+// The API has this property only in the policy. A version keeps the value that it was made with.
+const exportability = ({ key_props, attributes }, current) => [
+  key_props.exportable ? 'Exportable: it can be read from the certificate’s secret' : 'Not exportable',
+  current.x5t && attributes.updated > current.attributes.created &&
+    remark('This is the policy for new versions. It has changed since the current version was made.'),
+];
+
+// Returns a certificate's policy, with the member `preserveCertOrder` of its current version.
+export async function certificateSettings(vault, name) {
+  const policy = await vaultHost(vault).get(`/certificates/${name}/policy`);
+  const { preserveCertOrder } = await vaultHost(vault).get(`/certificates/${name}`);
+  return withEtagOf(policy, { ...policy, preserveCertOrder });
+}
+
 async function certificateFacts(vault, name, current) {
   const { cer, policy } = await vaultHost(vault).get(`/certificates/${name}/${lastPart(current.id)}`);
   return {
-    Issuer: cer && issuerOf(fromBase64(cer)),
+    Issuer: cer && namesOf(fromBase64(cer)).issuer,
     'Issuer in the policy': policy?.issuer.name.replace(/^unknown$/i, '$& (signed outside kluis)'),
     Renewal: policy && renewal(policy, current),
+    'Private key': policy && exportability(policy, current),
   };
 }
 

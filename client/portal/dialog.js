@@ -1,5 +1,5 @@
 // Forms, their fields, and the dialogs that hold them.
-import { actions, announce, button, done, failure, fill, h, withProgress } from './dom.js';
+import { SLOW, SLOW_MS, actions, announce, button, done, failure, fill, h, notice, withProgress } from './dom.js';
 
 function labelled(label, control, hint) {
   const id = (control.id = crypto.randomUUID());
@@ -70,11 +70,17 @@ export function timeOf(data, label, name, before) {
 
 // ---- tags
 
+function submitOnEnter(event) {
+  if (event.key !== 'Enter' || event.isComposing) return;
+  event.preventDefault();
+  event.target.form.requestSubmit();
+}
+
 export function tagFields(tags = {}) {
   function row([name, value]) {
     // Use a textarea instead of an input, so that a long tag wraps.
     const part = (field, label, text) =>
-      h('textarea', { name: field, rows: 1, 'aria-label': label, placeholder: label, ...PRIVATE }, text);
+      h('textarea', { name: field, rows: 1, 'aria-label': label, placeholder: label, keydown: submitOnEnter, ...PRIVATE }, text);
     const remove = () => {
       self.remove();
       add.focus();
@@ -111,6 +117,7 @@ export function form({ fields, submit: text, tone = 'primary', work, cancel }) {
     const seconds = h('span', { 'aria-hidden': 'true' });
     const began = performance.now();
     const timer = setInterval(() => fill(seconds, `${Math.round((performance.now() - began) / 1000)} s`), 1000);
+    const slow = setTimeout(() => outcome.append(notice(SLOW, 'warn')), SLOW_MS);
     send.ariaDisabled = 'true';
     if (cancel) cancel.disabled = true;
     fill(outcome, h('p', { class: 'quiet', role: 'status' }, h('progress', { 'aria-label': text }), ' Working… ', seconds));
@@ -121,10 +128,28 @@ export function form({ fields, submit: text, tone = 'primary', work, cancel }) {
       fill(outcome, failure(error)).scrollIntoView({ block: 'nearest' });
     }
     clearInterval(timer);
+    clearTimeout(slow);
     send.ariaDisabled = null;
     if (cancel) cancel.disabled = false;
   }
   return h('form', { submit }, fields, outcome, actions(cancel, send));
+}
+
+// Returns a field that is hidden at first, and require(data, text, changes). That function shows the
+// text and the list of changes in the field, and throws unless the user has accepted exactly those.
+export function consentField() {
+  const field = h('div', { class: 'consent', hidden: true });
+  let shown;
+  function require(data, text, changes) {
+    const question = JSON.stringify([text, changes]);
+    if (question === shown && data.has('consent')) return;
+    shown = question;
+    fill(field, notice(text, 'warn'), changes.length > 0 && h('ul', {}, changes.map((change) => h('li', {}, change))),
+      checkbox('Accept these changes', 'consent')).hidden = false;
+    field.querySelector('input').focus();
+    throw new Error('Nothing has been saved yet. Accept the changes, or correct the form.');
+  }
+  return { field, require };
 }
 
 // Opens a modal dialog. Closing removes it from the document, including any secret that it showed.

@@ -1,10 +1,13 @@
 // Building blocks for pages. Strings always become text nodes; no part of the portal parses HTML.
+import { IF_UNAVAILABLE } from './errors.js';
 
 const ROWS = 100; // rows that a list shows at first and adds with each "Show more"
 const PAGES_AT_ONCE = 40;
 const FILTER_FROM = 10; // a list with at least this many items gets a filter box
 const TYPING_MS = 250; // a search on the server waits for this pause between two keys
 const NEWS_MS = 6000;
+export const SLOW_MS = 5000; // after this wait, the user is told what may be wrong
+export const SLOW = `There is no answer yet. ${IF_UNAVAILABLE}`;
 
 export function fill(element, ...children) {
   element.replaceChildren(...children.flat(Infinity).filter((child) => child || child === 0));
@@ -61,19 +64,26 @@ let working = 0;
 let newsTimer;
 
 export async function withProgress(work) {
-  const bar = document.getElementById('loading');
+  const [bar, slow] = ['loading', 'slow'].map((id) => document.getElementById(id));
+  const timer = setTimeout(() => (fill(slow, SLOW).hidden = false), SLOW_MS);
   working++;
   bar.hidden = false;
   try {
     return await work();
   } finally {
+    clearTimeout(timer);
     bar.hidden = --working === 0;
+    slow.hidden ||= bar.hidden;
   }
 }
 
-// Shows a status message. An error stays until the next message or page; other messages time out.
+// Shows a status message. An error stays until it is closed, or until the next message or page; other messages time out.
 export function announce(text, tone = '') {
-  const news = fill(document.getElementById('news'), text);
+  function close() {
+    announce();
+    document.querySelector('h1').focus({ preventScroll: true });
+  }
+  const news = fill(document.getElementById('news'), text && [h('span', {}, text), button('Close', close, { about: 'the message' })]);
   news.className = tone;
   clearTimeout(newsTimer);
   if (!tone) newsTimer = setTimeout(() => fill(news), NEWS_MS);
@@ -123,6 +133,19 @@ const fold = (text) => text.toLowerCase().replaceAll('ς', 'σ').replaceAll('\u0
 // Gives the spellings of a tag one form: "team: shop" and "team=shop" both become "team:shop".
 const joinTags = (text) => text.replace(/\s*:\s*|\s+=\s+|=/g, ':');
 
+const wordsOf = (text) => text.match(/[^\s\p{Cc}]+/gu) ?? [];
+const normal = (text) => wordsOf(fold(joinTags(text))).join(' ');
+
+// Returns true if each of the terms occurs in `text`, or in the name or the value of a tag. Terms
+// that spell a whole tag, or its name and a colon, fit that tag, so "team:shop" does not find "team: shop-eu".
+function fits(terms, text, tags) {
+  const entries = Object.entries(tags ?? {});
+  const parts = [text, ...entries.flat()].map(normal);
+  const rest = entries.flatMap(([name, value]) => [`${name}:${value}`, `${name}:`])
+    .reduce((left, tag) => left.replaceAll(` ${normal(tag)} `, ' '), ` ${normal(terms.join(' '))} `);
+  return wordsOf(rest).every((term) => parts.some((part) => part.includes(term)));
+}
+
 const filters = new Map();
 addEventListener('signedout', () => filters.clear());
 
@@ -152,10 +175,8 @@ export async function listing({ label, pages, columns, words, tags, search, tool
   const all = { pages, items: [] };
   let source, wanted, terms;
 
-  const tagTexts = (item) => Object.entries(tags(item) ?? {}).map(([name, value]) => `${name}: ${value}`);
-  const textOf = (item) => (tags ? [words(item), ...tagTexts(item)].map(joinTags).join(' ') : words(item));
-  const matching = () => source.items.filter((item) =>
-    terms.every((term) => fold(textOf(item)).includes(fold(term))));
+  const matching = () => (terms.length === 0 ? source.items : source.items.filter((item) =>
+    (tags ? fits(terms, words(item), tags(item)) : terms.every((term) => fold(words(item)).includes(fold(term))))));
 
   async function read(from) {
     const needed = () => from === source && !from.ended && matching().length <= wanted;
@@ -195,7 +216,7 @@ export async function listing({ label, pages, columns, words, tags, search, tool
 
   async function apply(delayMs) {
     kept.text = filter.value;
-    terms = (tags ? joinTags(filter.value) : filter.value).match(/[^\s\p{Cc}]+/gu) ?? [];
+    terms = wordsOf(tags ? joinTags(filter.value) : filter.value);
     const local = !search || terms.length === 0 || (all.ended && !all.error);
     const from = (source = local ? all : { pages: search(terms), items: [] });
     if (!local) await new Promise((resolve) => setTimeout(resolve, delayMs));

@@ -73,8 +73,12 @@ async function keyOfPem(text) {
 
 export async function readKey(file) {
   const text = new TextDecoder().decode(await readBytes(file)).trim();
+  const blocks = text.match(/(?<=-----BEGIN )(?!EC PARAMETERS)[A-Z\d ]+(?=-----)/g) ?? [];
+  if (blocks.length > 1) throw new Error(`File: ${file.name} holds ${blocks.join(', ')}. It must hold only one private key.`);
   try {
-    return text.startsWith('{') ? JSON.parse(text) : await keyOfPem(text);
+    const key = text.startsWith('{') ? JSON.parse(text) : await keyOfPem(text);
+    if (typeof key.kty !== 'string') throw new TypeError();
+    return key;
   } catch {
     // Do not show the browser's error message, because it may quote the key.
     throw new Error(`File: ${file.name} must be a JSON Web Key, or PEM without a password (RSA, P-256, P-384, P-521). ` +

@@ -4,17 +4,24 @@
 //   facts     extra facts on an object's page, from its current version as the list describes it
 //   details   further facts, which need calls of their own
 //   pending   whether a version is still waiting to be signed
-//   ways      the ways to create a version: form fields, and the request as [method, path suffix, body]
-//             A way with `settings` gets those of an existing object, if the user may read them. Its
-//             `loses` names what a form for a new object would take from an object with these settings.
+//   query     parameters for the list of objects
+//   settings  reads what a new version keeps, besides the members of the list of versions
+//   describe  puts settings into words, so that a form can show which of them it changes
+//   ways      the ways to create a version: form fields, and the request as
+//             { method, end (of the path), body, headers, settings (of the new version), after }.
+//             after(response, patch) completes the version with patch(end, body).
+//             Both get the current version and its settings, if they exist and the user may read them.
+//             The form for a new object also adds versions, so a missing field must mean "keep".
 //   reveal    how to show a version's content, which is fetched only when the user asks for it
-//   can       whether a version's dates can be edited, whether it can be rolled back to, and whether
-//             the server can make a new version conditional on the current one
-import { vaultHost } from './api.js';
-import { certificateDetails, keyDetails, keySettings, operationsText } from './details.js';
-import { checkbox, input, select, textarea, timeField, timeOf } from './dialog.js';
+//   can       whether a version's dates can be edited, and whether it can be rolled back to
+import { ifMatch, isSame, lastPart } from './api.js';
+import {
+  certificateDetails, certificateSettings, keyDetails, keySettings, modulusBits, operationsText,
+} from './details.js';
+import { checkbox, input, select, textarea } from './dialog.js';
 import { code, notice } from './dom.js';
 import { fromBase64, readBytes, readKey, readText, toBase64url } from './files.js';
+import { namesOf } from './x509.js';
 
 const VALUE_MAX = 25_600;
 
@@ -29,7 +36,7 @@ const OPERATIONS_N = { RSA: 6, EC: 2, oct: 4 }; // how many operations a key has
 
 const family = ({ kty }) => kty.replace(/-HSM$/, '');
 const isInHsm = (key) => key.kty.endsWith('-HSM');
-const isLimited = (key) => key.key_ops.length < OPERATIONS_N[family(key)];
+const isLimited = (key) => key.key_ops?.length < OPERATIONS_N[family(key)];
 const typeName = (key) =>
   `${family(key).replace('oct', 'AES')} ${key.crv?.replace(/^SECP256K1$/i, 'P-256K') ?? key.key_size}`;
 
@@ -44,29 +51,29 @@ function keyType(types, current, key) {
 const file = (hint) => input('File', 'file', { type: 'file', required: true, hint });
 const contentType = (current) =>
   input('Content type', 'contentType', { value: current?.contentType, hint: 'Optional, for example text/plain.' });
-const expires = () => timeField('Expires', 'expires');
-const attributesOf = (data) => ({ exp: timeOf(data, 'Expires', 'expires') });
+const yesOrNo = (flag) => (flag ? 'Yes' : 'No');
 const hex = (bytes) => Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('').toUpperCase();
 
-function setSecret(data, value) {
+function setSecret(data, current, value) {
   if (new Blob([value]).size > VALUE_MAX) throw new Error(`Value: a secret can have at most ${VALUE_MAX.toLocaleString('en')} bytes.`);
-  return ['PUT', '', { value, contentType: data.get('contentType'), attributes: attributesOf(data) }];
+  const headers = current && { 'If-Match': `"${lastPart(current.id)}"` };
+  return { method: 'PUT', end: '', body: { value, contentType: data.get('contentType') }, headers };
 }
 
 const secrets = {
   path: 'secrets',
   one: 'secret',
   title: 'Secrets',
-  can: { editDates: true, rollBack: true, setIf: true },
+  can: { editDates: true, rollBack: true },
   columns: { 'Content type': (secret) => secret.contentType },
   ways: {
     Set: {
-      fields: (current) => [textarea('Value', 'value', 'Line breaks are stored as LF. To keep CR LF, import a file.'), contentType(current), expires()],
-      request: (data) => setSecret(data, data.get('value')),
+      fields: (current) => [textarea('Value', 'value', 'Line breaks are stored as LF. To keep CR LF, import a file.'), contentType(current)],
+      request: (data, current) => setSecret(data, current, data.get('value')),
     },
     Import: {
-      fields: (current) => [file('A UTF-8 text file. Its whole content becomes the value.'), contentType(current), expires()],
-      request: async (data) => setSecret(data, await readText(data.get('file'), VALUE_MAX)),
+      fields: (current) => [file('A UTF-8 text file. Its whole content becomes the value.'), contentType(current)],
+      request: async (data, current) => setSecret(data, current, await readText(data.get('file'), VALUE_MAX)),
     },
   },
   reveal: { name: 'value', confidential: true, text: (secret) => secret.value },
@@ -77,23 +84,17 @@ const protection = (current, key) => [
   current && !key && notice('Reading the type, HSM protection and operations of the current version needs the permission get. ' +
     'The new version does not inherit them.', 'warn'),
   checkbox('Protect the key with an HSM', 'hsm', { checked: key && isInHsm(key) }),
-  key && isLimited(key) &&
-    checkbox(`Allow only the current operations: ${operationsText(key.key_ops)}`, 'limited', { checked: true }),
+  key && isLimited(key) && checkbox(`Allow all operations, not only: ${operationsText(key.key_ops)}`, 'unlimited'),
 ];
 
 // Applies the fields of protection() to the members of a new key. An imported key keeps its own limits too.
 function protect(data, members, key) {
   const kty = data.has('hsm') && members.kty ? `${family(members)}-HSM` : members.kty;
-  if (!data.has('limited')) return { ...members, kty };
+  if (!key || !isLimited(key) || data.has('unlimited')) return { ...members, kty };
   const key_ops = key.key_ops.filter((each) => members.key_ops?.includes(each) ?? true);
   if (key_ops.length === 0) throw new Error('File: its key_ops allow none of the current operations.');
   return { ...members, kty, key_ops };
 }
-
-const keyWay = {
-  settings: keySettings,
-  loses: (key) => (isInHsm(key) ? 'is protected by an HSM' : isLimited(key) && 'has limited operations'),
-};
 
 const keys = {
   path: 'keys',
@@ -102,65 +103,155 @@ const keys = {
   can: { editDates: true },
   columns: {},
   details: keyDetails,
+  settings: keySettings,
+  describe: (key) => ({
+    'Key type': key.crv || key.key_size ? typeName(key) : family(key).replace('oct', 'AES'),
+    'Protected by an HSM': yesOrNo(isInHsm(key)),
+    Operations: isLimited(key) ? operationsText(key.key_ops) : 'All',
+  }),
   ways: {
     Generate: {
-      ...keyWay,
-      fields: (current, key) => [keyType(ALL_TYPES, current, key), protection(current, key), expires()],
-      request: (data, key) =>
-        ['POST', '/create', { ...protect(data, ALL_TYPES[data.get('type')], key), attributes: attributesOf(data) }],
+      fields: (current, key) => [keyType(ALL_TYPES, current, key), protection(current, key)],
+      request(data, _, key) {
+        const body = protect(data, ALL_TYPES[data.get('type')], key);
+        return { method: 'POST', end: '/create', body, headers: ifMatch(key), settings: body };
+      },
     },
     Import: {
-      ...keyWay,
-      fields: (current, key) =>
-        [file('A private key: PEM without a password, or a JSON Web Key.'), protection(current, key), expires()],
-      request: async (data, key) =>
-        ['PUT', '', { key: protect(data, await readKey(data.get('file')), key), attributes: attributesOf(data) }],
+      fields: (current, key) => [file('A private key: PEM without a password, or a JSON Web Key.'), protection(current, key)],
+      async request(data, _, key) {
+        const jwk = protect(data, await readKey(data.get('file')), key);
+        const key_size = jwk.n ? modulusBits(jwk.n) : jwk.k && fromBase64(jwk.k).length * 8;
+        return { method: 'PUT', end: '', body: { key: jwk }, headers: ifMatch(key), settings: { ...jwk, key_size } };
+      },
     },
   },
-  reveal: { name: 'public key', text: ({ key }) => JSON.stringify(key, null, 2) },
+  reveal: {
+    name: 'public key',
+    isAbsent: (details) => /AES/.test(details['Key type']),
+    text({ key }) {
+      if (family(key) === 'oct') throw new Error('This version is an AES key, which has no public part.');
+      return JSON.stringify(key, null, 2);
+    },
+  },
 };
+
+const isSelf = (issuer) => /^self$/i.test(issuer);
+const ISSUERS = { self: 'Self (self-signed)', unknown: 'Unknown (signed outside kluis)' };
+const issuerText = (name) => ISSUERS[name.toLowerCase()] ?? name;
+
+// Returns the field that keeps the issuer of a policy or changes it to `other`, unless they are the same.
+const issuerField = (label, policy, other) => policy && issuerText(policy.issuer.name) !== issuerText(other) &&
+  select(label, 'issuer', [policy.issuer.name, other].map((name) => [name, issuerText(name)]));
+
+const exportable = (current, policy) =>
+  checkbox('Private key can be read from its secret', 'exportable', { checked: policy?.key_props.exportable ?? !current });
+
+// Returns the members of `policy` that do not describe one certificate or key, changed as the form says.
+function lasting(data, policy) {
+  if (policy?.lifetime_actions.some(({ trigger }) => isSame(trigger, {}))) {
+    throw new Error('The portal cannot keep the renewal time of this certificate. Use the kluis command.');
+  }
+  const name = data.get('issuer');
+  return {
+    issuer: name && name !== policy.issuer.name ? { name } : policy?.issuer,
+    key_props: { exportable: data.has('exportable'), reuse_key: policy?.key_props.reuse_key },
+    secret_props: policy?.secret_props,
+    lifetime_actions: policy?.lifetime_actions,
+    x509_props: { validity_months: policy?.x509_props.validity_months },
+  };
+}
+
+function generateCertificate(data, _, old) {
+  const request = { method: 'POST', end: '/create', body: {} };
+  if (!data.has('subject')) return request; // Without a policy, the server uses the stored one.
+  const kept = lasting(data, old);
+  const policy = {
+    ...kept,
+    issuer: kept.issuer ?? { name: 'Self' },
+    key_props: { ...kept.key_props, ...KEY_TYPES[data.get('type')], reuse_key: data.has('reuse') },
+    x509_props: {
+      ...old?.x509_props,
+      subject: data.get('subject'),
+      sans: { ...old?.x509_props.sans, dns_names: data.get('names').match(/[^\s,]+/g) ?? [] },
+      validity_months: Number(data.get('months')),
+    },
+  };
+  // The server refuses a condition for a certificate that is signed elsewhere.
+  const headers = isSelf(policy.issuer.name) && ifMatch(old);
+  return { ...request, body: { policy, preserveCertOrder: old?.preserveCertOrder }, headers, settings: policy };
+}
+
+// A renewal must not replace the certificate of a CA with a self-signed one. Only the server can read
+// the file, so an import first gets the issuer Unknown, and this function restores Self.
+async function keepSelfSigning({ cer }, patch) {
+  const { issuer, subject } = namesOf(fromBase64(cer));
+  if (!issuer || issuer !== subject) return;
+  await patch('/policy', { issuer: { name: 'Self' } }).catch((error) => {
+    error.message = `The version was imported, but kluis will not renew it, because its issuer could not be set to Self. ${error.message}`;
+    throw error;
+  });
+}
+
+async function importCertificate(data, _, old) {
+  const value = toBase64url(await readBytes(data.get('file')));
+  const request = { method: 'POST', end: '/import', body: { value, pwd: data.get('password') || undefined } };
+  if (!old && data.has('exportable')) return request;
+  const policy = lasting(data, old);
+  // The file gives the names and the key, so they are not changes to ask about.
+  const settings = old && { ...old, issuer: policy.issuer, key_props: { ...old.key_props, ...policy.key_props } };
+  const after = old && isSelf(policy.issuer.name) ? keepSelfSigning : undefined;
+  if (after) policy.issuer = { ...policy.issuer, name: 'Unknown' };
+  return { ...request, body: { ...request.body, policy, preserveCertOrder: old?.preserveCertOrder }, settings, after };
+}
 
 const certificates = {
   path: 'certificates',
   one: 'certificate',
   title: 'Certificates',
   can: {},
+  query: { includePending: true },
   columns: { Subject: ({ subject }) => subject },
   facts: ({ x5t }) => ({ Thumbprint: x5t && code(hex(fromBase64(x5t))) }),
   details: certificateDetails,
   pending: ({ x5t }) => !x5t,
+  settings: certificateSettings,
+  describe: ({ issuer, key_props: key, x509_props: { subject, sans, validity_months } }) => ({
+    Issuer: issuerText(issuer.name),
+    Subject: subject,
+    'DNS names': sans?.dns_names?.join(', '),
+    'Valid for (months)': validity_months,
+    'Key type': typeName(key),
+    'Reuses its key': yesOrNo(key.reuse_key),
+    'Private key can be read': yesOrNo(key.exportable),
+  }),
   ways: {
     Generate: {
-      settings: (vault, name) => vaultHost(vault).get(`/certificates/${name}/policy`),
-      loses: (policy) => policy.key_props.reuse_key && 'reuses its key',
-      fields: (current, policy) => [
-        current && notice('These settings replace the policy of the certificate, including its issuer and renewal settings.', 'warn'),
-        input('Subject', 'subject', { required: true, hint: 'For example CN=shop.example.org. The certificate is self-signed.' }),
-        input('DNS names', 'names', { hint: 'Optional. Separate names with commas.' }),
-        input('Valid for (months)', 'months', { type: 'number', min: 1, value: 12, required: true }),
+      fields: (current, policy) => (current && !policy ? notice('The new version follows the certificate’s policy. ' +
+        'Seeing or changing the policy here needs the permission get.') : [
+        issuerField('Issuer', policy, 'Self'),
+        input('Subject', 'subject', {
+          value: policy?.x509_props.subject,
+          required: policy?.x509_props.subject !== '',
+          hint: !current && 'For example CN=shop.example.org. The certificate is self-signed.',
+        }),
+        input('DNS names', 'names', { value: policy?.x509_props.sans?.dns_names?.join(', '), hint: 'Optional. Separate names with commas.' }),
+        input('Valid for (months)', 'months', { type: 'number', min: 1, value: policy?.x509_props.validity_months ?? 12, required: true }),
         keyType(KEY_TYPES, current, policy?.key_props),
-        current && checkbox('Reuse the current key, if it has this type', 'reuse', { checked: policy?.key_props.reuse_key }),
-        checkbox('Private key can be read from its secret', 'exportable', { checked: policy?.key_props.exportable ?? !current }),
-      ],
-      request: (data) => ['POST', '/create', {
-        policy: {
-          issuer: { name: 'Self' },
-          key_props: { ...KEY_TYPES[data.get('type')], exportable: data.has('exportable'), reuse_key: data.has('reuse') },
-          x509_props: {
-            subject: data.get('subject'),
-            sans: { dns_names: data.get('names').match(/[^\s,]+/g) ?? [] },
-            validity_months: Number(data.get('months')),
-          },
-        },
-      }],
+        checkbox('Reuse the current key in a new version of the same type', 'reuse', { checked: policy?.key_props.reuse_key }),
+        exportable(current, policy),
+      ]),
+      request: generateCertificate,
     },
     Import: {
-      fields: () => [
+      fields: (current, policy) => [
         file('PKCS#12 (.pfx) or PEM, with the private key.'),
         input('Password', 'password', { type: 'password', autocomplete: 'new-password', hint: 'Needed only if the file is password-protected.' }),
+        issuerField('Issuer of renewals', policy, 'Unknown'),
+        isSelf(policy?.issuer.name) && notice('Self applies only if the file is self-signed. Otherwise the issuer becomes Unknown.'),
+        exportable(current, policy),
       ],
-      request: async (data) =>
-        ['POST', '/import', { value: toBase64url(await readBytes(data.get('file'))), pwd: data.get('password') || undefined }],
+      request: importCertificate,
     },
   },
   reveal: {

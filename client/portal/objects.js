@@ -1,9 +1,11 @@
 // Pages of secrets, keys and certificates: lists, versions and backups.
-import { OBJECT_NAME, changedError, checkName, ifChanged, ifMatch, isSame, lastPart, vaultHost } from './api.js';
-import { ask, dialog, input, tagFields, tagsOf, timeField, timeOf } from './dialog.js';
+import {
+  OBJECT_NAME, changedError, checkName, escapePath, ifChanged, ifForbidden, isSame, lastPart, vaultHost,
+} from './api.js';
+import { ask, checkbox, consentField, dialog, input, tagFields, tagsOf, timeField, timeOf } from './dialog.js';
 import {
   actions, badge, button, code, done, facts, fill, h, heading, link, listing, notice, refreshButton,
-  tagList, time, watchPage,
+  remark, tagList, time, watchPage,
 } from './dom.js';
 import { fromBase64, readBytes, save, toBase64url } from './files.js';
 
@@ -18,19 +20,27 @@ export const nameOf = (item) => pathOf(item).split('/')[2];
 const shortVersion = (item) => lastPart(idOf(item)).slice(0, 8);
 const pageOf = (vault, kind, ...name) => ['#/vaults', vault, kind.path, ...name].join('/');
 
-function state({ attributes: { enabled, nbf, exp } }) {
+// A certificate ends with the first one in its chain. Only the list of objects has that time.
+const endOf = ({ attributes: { exp, chainExp } }) => chainExp ?? exp;
+
+function state(kind, version) {
+  const { enabled, nbf } = version.attributes;
   const now = Date.now() / 1000;
+  if (kind.pending?.(version)) return badge('Pending', 'warn');
   if (!enabled) return badge('Disabled');
-  if (exp <= now) return badge('Expired', 'warn');
+  if (endOf(version) <= now) return badge('Expired', 'warn');
   return nbf > now ? badge('Not yet valid', 'warn') : badge('Enabled', 'good');
 }
 
-const datesOf = ({ attributes: { nbf, exp } }) =>
-  ({ 'Valid from': time(nbf, 'long'), Expires: time(exp, 'long') ?? 'Never' });
+const datesOf = ({ attributes: { nbf, exp, chainExp } }) => ({
+  'Valid from': time(nbf, 'long'),
+  Expires: chainExp ? [time(chainExp, 'long'), remark(['Its chain ends before the certificate, which is valid until ', time(exp, 'long'), '.'])]
+    : time(exp, 'long') ?? 'Never',
+});
 
 // Returns the options of listing() that read and search the objects at `path`.
-export const searchable = (vault, path) => ({
-  pages: vaultHost(vault).pages(path),
+export const searchable = (vault, path, query = {}) => ({
+  pages: vaultHost(vault).pages(`${path}?${new URLSearchParams(query)}`),
   words: nameOf,
   tags: (item) => item.tags,
   search(terms) {
@@ -38,7 +48,7 @@ export const searchable = (vault, path) => ({
     // also gets only as much of a long filter as it accepts. The list applies the whole filter.
     const words = terms.flatMap((term) => term.split(':')).filter(Boolean);
     const text = [...words.slice(0, SEARCH_WORDS_MAX).join(' ')].slice(0, SEARCH_CHARACTERS_MAX);
-    return vaultHost(vault).pages(`${path}?${new URLSearchParams({ $search: text.join('') })}`);
+    return vaultHost(vault).pages(`${path}?${new URLSearchParams({ ...query, $search: text.join('') })}`);
   },
 });
 
@@ -49,57 +59,112 @@ function ignoreIfUnreadable(error) {
 }
 
 // Returns the settings that a new version starts from, or undefined if there are none or the user may not read them.
-const settingsOf = (way, vault, name) => way.settings?.(vault, name).catch(ignoreIfUnreadable);
+const settingsOf = (vault, kind, name) => kind.settings?.(vault, name).catch(ignoreIfUnreadable);
 
-// Describes what a form for a new object would take from an existing one with this name, if anything.
-async function lossOf(way, vault, kind, name) {
-  try {
-    return way.settings && way.loses(await way.settings(vault, name));
-  } catch (error) {
-    if (error.status === 404) return false;
-    if (error.status !== 403) throw error;
-  }
-  const versions = await vaultHost(vault).get(`/${kind.path}/${name}/versions?maxresults=1`).catch(ignoreIfUnreadable);
-  return versions?.value.length > 0 && 'has settings that you may not read';
+async function newestOf(vault, kind, name) {
+  const { value: page } = await newestFirst(vaultHost(vault), `/${kind.path}/${name}/versions`).next();
+  return page.value[0];
 }
 
 // Fails if the version or the settings from which a form for a new version started have changed.
-async function checkCurrent(way, vault, kind, current, settings) {
-  const name = nameOf(current);
-  const { value: page } = await newestFirst(vaultHost(vault), `/${kind.path}/${name}/versions`).next();
-  const stateOf = (version) => version && [idOf(version), version.tags, version.contentType, version.attributes.enabled];
-  if (!isSame(stateOf(page.value[0]), stateOf(current)) || !isSame(await settingsOf(way, vault, name), settings)) {
+async function checkCurrent(vault, kind, current, settings) {
+  const stateOf = ({ attributes: { enabled, nbf, exp }, ...version }) => [idOf(version), version.tags, version.contentType, enabled, nbf, exp];
+  const now = await newestOf(vault, kind, nameOf(current));
+  if (!now || !isSame(stateOf(now), stateOf(current)) || !isSame(await settingsOf(vault, kind, nameOf(current)), settings)) {
     throw changedError(`The ${kind.one}`);
   }
 }
 
-// Returns the buttons that create a version. `current` is the latest version, or undefined for a new object.
-function makeButtons(vault, kind, current) {
+// Returns the members that a new version takes from the current one, which may be undefined.
+function inherited(kind, current, settings) {
+  const { enabled = true, nbf, exp } = (current && !kind.pending?.(current) && current.attributes) || {};
   const tags = { ...current?.tags };
   delete tags['file-encoding']; // this tag describes the old value, and kluis and az would decode the new one with it
+  // A certificate has its own dates, and a rotation policy gives a key without an expiry a later one.
+  const dates = kind.can.editDates && { nbf, exp: settings?.lifetime ? undefined : exp };
+  return { tags, contentType: current?.contentType, attributes: { enabled, ...dates } };
+}
+
+// Returns the fields that all kinds have. `start` is the result of inherited().
+const commonFields = (kind, { tags, attributes: { enabled, nbf, exp } }, settings) => [
+  nbf && timeField('Valid from', 'nbf', nbf),
+  kind.can.editDates && timeField('Expires', 'exp', exp),
+  settings?.lifetime && notice(`Without a date, the rotation policy lets the new version expire after ${settings.lifetime}.`),
+  !enabled && checkbox('Enable the new version, although the current one is disabled', 'enable'),
+  tagFields(tags),
+];
+
+function attributesOf(data, before) {
+  const [nbf, exp] = [['Valid from', 'nbf'], ['Expires', 'exp']]
+    .map(([label, name]) => (data.has(name) ? timeOf(data, label, name, before[name]) : before[name]));
+  if (exp && exp <= Date.now() / 1000) throw new Error('Expires: this time has passed. Choose a later one, or clear the field.');
+  if (nbf && exp && exp <= nbf) throw new Error('Expires: the time must be after “Valid from”.');
+  return { enabled: before.enabled || data.has('enable'), nbf, exp };
+}
+
+const describe = (kind, { tags, contentType, attributes: { nbf, exp } }, settings) => ({
+  ...(settings && kind.describe(settings)),
+  'Content type': contentType,
+  'Valid from': time(nbf, 'long')?.textContent,
+  Expires: time(exp, 'long')?.textContent,
+  ...Object.fromEntries(Object.entries(tags).map(([name, value]) => [`Tag ${name}`, `“${value}”`])),
+});
+
+// Lists the properties that had a value and lose it.
+const changesOf = (before, after) => Object.entries(before)
+  .filter(([name, value]) => value && value !== after[name])
+  .map(([name, value]) => `${name}: ${value} → ${after[name] || 'None'}`);
+
+// Adds a version, after consent() if that replaces any property. `opened` holds the current version
+// and its settings as the form has shown them, and is undefined in the form for a new object.
+async function addVersion(vault, kind, way, opened, data, consent) {
+  const name = opened ? nameOf(opened.current) : data.get('name');
+  const path = `/${kind.path}/${name}`;
+  const current = opened?.current ?? await newestOf(vault, kind, name).catch(ifForbidden(null)); // null means unknown
+  if (!opened && !current && escapePath(path) !== path) {
+    throw new Error(`Name: Azure’s clients cannot read a certificate that is named “${name}”. Choose another name.`);
+  }
+  const settings = opened ? opened.settings : current === undefined ? undefined : await settingsOf(vault, kind, name);
+  const start = inherited(kind, current, settings);
+  const request = await way.request(data, current, settings);
+  const body = { ...request.body, tags: tagsOf(data), attributes: attributesOf(data, start.attributes) };
+  const changes = changesOf(describe(kind, start, settings), describe(kind, body, settings && request.settings));
+  if (current && kind.settings && !settings && (request.settings || request.end === '/import')) {
+    changes.push('Settings that you may not read are replaced.');
+  }
+  if (opened) await checkCurrent(vault, kind, current, settings);
+  if (current === null) {
+    consent(data, `You may not list ${kind.path}. If “${name}” exists, it gets a new version without its dates, tags and settings.`, changes);
+  } else if (current && !opened) {
+    const disabled = start.attributes.enabled ? '' : ', disabled like the current one';
+    consent(data, `“${name}” exists, so this adds a new version${disabled}. To start from version ${shortVersion(current)}, open the ${kind.one} instead.`, changes);
+  } else if (changes.length > 0) {
+    consent(data, 'The new version differs from the current one.', changes);
+  }
+  const made = await vaultHost(vault).call(request.method, path + request.end, body, request.headers).catch(ifChanged(`The ${kind.one}`));
+  await request.after?.(made, (end, patch) => vaultHost(vault).call('PATCH', path + end, patch));
+  return name;
+}
+
+// Returns the buttons that create a version. `current` is the latest version, or undefined for a new object.
+function makeButtons(vault, kind, current) {
   return Object.entries(kind.ways).map(([verb, way], i) => {
     const title = `${verb} ${current ? 'version' : kind.one}`;
-    const warning = way.settings ? ', which does not inherit the current settings' : '';
-    const hint = `${OBJECT_NAME.hint} If the name already exists, a new version is added${warning}.`;
-    async function add(settings, data, finish) {
-      const name = current ? nameOf(current) : data.get('name');
-      const loss = !current && await lossOf(way, vault, kind, name);
-      if (loss) {
-        throw new Error(`Name: “${name}” exists and ${loss}, which this form would change. Open it and choose “${verb} version”.`);
-      }
-      const [method, end, body] = await way.request(data, settings);
-      if (current) await checkCurrent(way, vault, kind, current, settings);
-      const conditions = current && kind.can.setIf ? { 'If-Match': `"${lastPart(idOf(current))}"` } : ifMatch(settings);
-      await vaultHost(vault).call(method, `/${kind.path}/${name}${end}`, { ...body, tags: tagsOf(data) }, conditions)
-        .catch(ifChanged(`The ${kind.one}`));
-      finish(`Saved ${name}.`, pageOf(vault, kind, name));
-    }
     async function open() {
       const stillHere = watchPage();
-      const settings = current && await settingsOf(way, vault, nameOf(current));
-      const work = (data, finish) => add(settings, data, finish);
-      const name = !current && input('Name', 'name', { ...OBJECT_NAME, hint, required: true });
-      if (stillHere()) ask({ title, fields: [name, way.fields(current, settings), tagFields(tags)], submit: verb, work });
+      const settings = current && await settingsOf(vault, kind, nameOf(current));
+      const consent = consentField();
+      async function work(data, finish) {
+        const name = await addVersion(vault, kind, way, current && { current, settings }, data, consent.require);
+        finish(`Saved ${name}.`, pageOf(vault, kind, name));
+      }
+      const fields = [
+        !current && input('Name', 'name', { ...OBJECT_NAME, required: true }),
+        way.fields(current, settings),
+        commonFields(kind, inherited(kind, current, settings), settings),
+        consent.field,
+      ];
+      if (stillHere()) ask({ title, fields, submit: verb, work });
     }
     return button(title, open, { tone: i === 0 && 'primary' });
   });
@@ -219,7 +284,7 @@ function changedDates(data, before) {
   return { ...(nbf !== before.nbf && { nbf }), ...(exp !== before.exp && { exp }) };
 }
 
-function versionButtons(vault, kind, version, current) {
+function versionButtons(vault, kind, version, current, details) {
   const { enabled, nbf, exp } = version.attributes;
   const about = `version ${shortVersion(version)}`;
   async function change(body, news) {
@@ -243,7 +308,7 @@ function versionButtons(vault, kind, version, current) {
   return actions(
     kind.can.rollBack && !version.managed && version !== current &&
       button('Roll back', () => rollBack(vault, version, current), { about: `to ${about}` }),
-    enabled && button(`Show ${kind.reveal.name}`, () => reveal(vault, kind, version), { about }),
+    enabled && !kind.reveal.isAbsent?.(details) && button(`Show ${kind.reveal.name}`, () => reveal(vault, kind, version), { about }),
     !version.managed && [
       button('Edit tags', editTags, { about }),
       kind.can.editDates && button('Edit dates', editDates, { about }),
@@ -271,27 +336,42 @@ export async function objectsPage(vault, kind) {
     heading('h2', kind.title, makeButtons(vault, kind), button('Restore Backup', () => restoreBackup(vault, kind))),
     await listing({
       label: kind.title,
-      ...searchable(vault, `/${kind.path}`),
+      ...searchable(vault, `/${kind.path}`, kind.query),
       empty: `This vault has no ${kind.path}.`,
       columns: {
         Name: (item) => [link(nameOf(item), pageOf(vault, kind, nameOf(item))), item.managed && [' ', badge('Certificate')]],
-        State: state,
+        State: (item) => state(kind, item),
         ...kind.columns,
         Tags: (item) => tagList(item.tags),
         Updated: (item) => time(item.attributes.updated),
-        Expires: (item) => time(item.attributes.exp),
+        Expires: (item) => !kind.pending?.(item) && time(endOf(item)),
       },
     }),
   ];
 }
 
+// Gives the current version of a certificate, or of its key or secret, the end of its chain. A role
+// for one object does not allow the list that has it.
+async function addChainEnd(vault, kind, current) {
+  const name = nameOf(current);
+  for await (const page of vaultHost(vault).pages(`/${kind.path}?$search=${name}`)) {
+    const found = page.value.find((each) => nameOf(each) === name);
+    current.attributes.chainExp = found?.attributes.chainExp;
+    if (found) return;
+  }
+}
+
 // Builds an object's page. Opening it needs only the list of versions, and reads no secret value.
 export async function objectPage(vault, kind, name) {
   const path = `/${kind.path}/${checkName(kind.one, name, OBJECT_NAME)}`;
-  let current;
+  let current, details;
   async function* pages() {
     for await (const page of newestFirst(vaultHost(vault), `${path}/versions`)) {
-      current ??= page.value[0];
+      if (!current && (current = page.value[0])) {
+        const hasChain = current.x5t || current.managed;
+        [details] = await Promise.all([
+          kind.details?.(vault, name, current), hasChain && addChainEnd(vault, kind, current).catch(ifForbidden())]);
+      }
       yield page;
     }
   }
@@ -301,13 +381,12 @@ export async function objectPage(vault, kind, name) {
     empty: `This vault has no ${kind.one} of this name.`,
     columns: {
       Version: (version) => [code(lastPart(idOf(version))), version === current && [' ', badge('Current')]],
-      State: (version) => (kind.pending?.(version) ? badge('Pending', 'warn') : state(version)),
+      State: (version) => state(kind, version),
       Created: (version) => time(version.attributes.created, 'medium'),
-      Actions: (version) => versionButtons(vault, kind, version, current),
+      Actions: (version) => versionButtons(vault, kind, version, current, details),
     },
   });
   if (!current) return [heading('h2', name), versions];
-  const details = await kind.details?.(vault, name, current);
   return [
     heading('h2', name, !current.managed && [
       makeButtons(vault, kind, current),
@@ -317,7 +396,7 @@ export async function objectPage(vault, kind, name) {
     current.managed &&
       notice([`This ${kind.one} is managed by the certificate `, link(name, `#/vaults/${vault}/certificates/${name}`), '.']),
     facts({
-      Identifier: code(vaultHost(vault).origin + path),
+      Identifier: code(vaultHost(vault).origin + escapePath(path)),
       ...Object.fromEntries(Object.entries(kind.columns).map(([title, of]) => [title, of(current)])),
       ...kind.facts?.(current),
       ...details,

@@ -1,12 +1,11 @@
 // Pages of vaults: the list, one vault's overview, and the deleted ones.
-import {
-  VAULT_NAME, askForRole, changedError, ifChanged, ifForbidden, ifMatch, isSame, management, whoami,
-} from './api.js';
+import { VAULT_NAME, changedError, ifChanged, ifForbidden, ifMatch, isSame, management, whoami } from './api.js';
 import { ask, askToPurge, checkbox, input, select, tagFields, tagsOf } from './dialog.js';
 import {
   actions, badge, button, code, count, done, facts, heading, link, listing, refreshButton, remark,
   tagList, time, watchPage,
 } from './dom.js';
+import { DEFAULT_GROUP, askForRole, ifLacking, scopeOfVault } from './errors.js';
 
 const PROVIDER = '/providers/Microsoft.KeyVault';
 const BACKUP_LATE_MS = 3_600_000; // The cluster's own check of backups has the same limit.
@@ -28,7 +27,8 @@ export async function findVault(name) {
   for await (const { value: [vault] } of inAllSubscriptions(`/resources?$filter=name eq '${name}'`)) {
     if (vault) return management.get(vault.id);
   }
-  throw new Error(`The vault ${name} does not exist, or you have no role that allows reading its settings.`);
+  throw new Error(`The vault ${name} does not exist, or you have no role that allows reading its settings.\n${
+    askForRole(whoami().id, 'Reader', scopeOfVault(name))}`);
 }
 
 // Sends a request that changes the vault, unless the part that the form has shown, partOf(vault), has
@@ -71,7 +71,7 @@ async function askToCreate() {
   const stillHere = watchPage();
   const subscriptions = await management.all('/subscriptions');
   if (subscriptions.length === 0) {
-    throw new Error(`To create a vault you need a role in a subscription, such as Contributor.\n${askForRole('Key Vault Contributor', '/')}`);
+    throw new Error(`To create a vault you need a role in a resource group.\n${askForRole(whoami().id, 'Key Vault Contributor', DEFAULT_GROUP)}`);
   }
   const regions = await management.all(`${subscriptions[0].id}/locations`);
   if (!stillHere()) return;
@@ -106,7 +106,6 @@ function openByName() {
 }
 
 export async function vaultsPage() {
-  const hasRole = (await management.all('/subscriptions')).length > 0;
   return [
     heading('h1', 'Vaults', button('Create vault', askToCreate, { tone: 'primary' }), button('Open by name', openByName)),
     await listing({
@@ -114,7 +113,7 @@ export async function vaultsPage() {
       pages: inAllSubscriptions('/resources?$expand=changedTime'),
       words: (vault) => [vault.name, vault.location, groupOf(vault)].join(' '),
       tags: (vault) => vault.tags,
-      empty: `There are no vaults that you have permission to view.${hasRole ? '' : `\n${askForRole('Reader', '/')}`}`,
+      empty: 'There are no vaults that you have permission to view.\nIf you may use the contents of a vault, choose Open by name.',
       columns: {
         Name: ({ name }) => link(name, `#/vaults/${name}/secrets`),
         'Home region': (vault) => vault.location,
@@ -182,17 +181,22 @@ function backupFacts({ lastBackup, backupSchedule: schedule }) {
   };
 }
 
+function mirrorState({ mirrorConnected, mirrorLagEntries: lag }) {
+  const behind = lag > 0 && badge(`${count(lag, 'entry', 'entries')} behind`, 'warn');
+  if (mirrorConnected === false) return [badge('Not connected', 'bad'), ' ', behind];
+  return behind || (mirrorConnected && badge('Up to date', 'good')); // A node of an older release does not report the connection.
+}
+
 export async function overviewPage(name) {
   const vault = await findVault(name);
   const placement = await management.get(`${vault.id}/placement`);
-  const { home, mirror, mirrorLagEntries: lag, leader, leaderRegion, sizeBytes } = placement;
-  const mirrorState = lag === 0 ? badge('Up to date', 'good') : badge(`${count(lag, 'entry', 'entries')} behind`, 'warn');
+  const { home, mirror, leader, leaderRegion, sizeBytes } = placement;
   return [
     heading('h2', 'Overview', refreshButton(), button('Edit', () => edit(vault)), button('Delete', () => remove(vault), { tone: 'danger' })),
     facts({
       Address: code(vault.properties.vaultUri),
       'Home region': home,
-      'Mirror region': mirror ? [mirror, ' ', leaderRegion !== mirror && mirrorState] : 'None',
+      'Mirror region': mirror ? [mirror, ' ', leaderRegion !== mirror && mirrorState(placement)] : 'None',
       'Served by': [`${leader ?? 'A node'} in ${leaderRegion} `, leaderRegion !== home && badge('Failed over', 'warn')],
       Size: sizeOf(sizeBytes),
       ...backupFacts(placement),
@@ -212,12 +216,14 @@ export async function overviewPage(name) {
 
 function deletedButtons({ id, name: about, properties: { vaultId, location, deletionDate, purgeProtectionEnabled } }) {
   async function recover() {
-    await management.call('PUT', vaultId, { location, properties: { ...required(), createMode: 'recover' } });
+    await management.call('PUT', vaultId, { location, properties: { ...required(), createMode: 'recover' } })
+      .catch(ifLacking(whoami().id, 'Key Vault Contributor', vaultId));
     done(`Recovered ${about}.`);
   }
   async function purge() {
     if ((await management.get(id)).properties.deletionDate !== deletionDate) throw changedError('The deleted vault');
-    await management.call('POST', `${id}/purge`);
+    await management.call('POST', `${id}/purge`)
+      .catch(ifLacking(whoami().id, 'Key Vault Purge Operator', vaultId.split('/', 3).join('/')));
     done(`Purged ${about}.`);
   }
   return actions(button('Recover', recover, { about }), purgeProtectionEnabled

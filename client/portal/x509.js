@@ -1,4 +1,4 @@
-// Reads the issuer's name from an X.509 certificate (RFC 5280 4.1), because the API lacks it.
+// Reads names from an X.509 certificate (RFC 5280 4.1), because the API lacks the issuer's.
 
 // The short names of attribute types, by their object identifier.
 const TYPES = {
@@ -64,15 +64,15 @@ function attributeText(attribute) {
   return `${TYPES[dotted(type)] ?? dotted(type)}=${value}`;
 }
 
-// Returns the issuer in the form of RFC 4514, like the API's subjects, or null if it is not DER.
-export function issuerOf(bytes) {
+// Returns the issuer and the subject in the form of RFC 4514, like the API's subjects. They are missing if `bytes` is not DER.
+export function namesOf(bytes) {
+  const textOf = (name) => elementsOf(name).map((part) => elementsOf(part).map(attributeText).reverse().join(' + ')).reverse().join(', ');
   try {
     const [certificate] = elementsOf({ bytes });
     const [signed] = elementsOf(certificate);
-    const [, , issuer] = elementsOf(signed).filter(({ tag }) => tag !== VERSION_TAG);
-    const parts = elementsOf(issuer).map((part) => elementsOf(part).map(attributeText).reverse().join(' + '));
-    return parts.reverse().join(', ');
+    const [, , issuer, , subject] = elementsOf(signed).filter(({ tag }) => tag !== VERSION_TAG);
+    return { issuer: textOf(issuer), subject: textOf(subject) };
   } catch {
-    return null;
+    return {};
   }
 }

@@ -1,5 +1,5 @@
 set(portal access.js api.js app.js audit.js cluster.js dialog.js dom.js files.js groups.js
-           deleted.js details.js firewall.js icon.svg index.html kinds.js login.js
+           deleted.js details.js errors.js firewall.js icon.svg index.html kinds.js login.js
            objects.js style.css vaults.js x509.js)
 list(TRANSFORM portal PREPEND ${PROJECT_SOURCE_DIR}/client/portal/)
 add_custom_command(OUTPUT portal_files.c DEPENDS embed.cmake ${portal} VERBATIM

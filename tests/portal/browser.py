@@ -83,15 +83,17 @@ class Browser:
         while self.receive().get("method") != "Page.loadEventFired":
             pass
 
-    def resize(self, width):
+    def resize(self, width, height=800):
         self.width = width
-        self.send("Emulation.setDeviceMetricsOverride", width=width, height=800, deviceScaleFactor=1, mobile=False)
+        self.send("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
 
     def click(self, *names):
         for name in names:
-            point = until(f"a control '{name}'", lambda: self.probe("point", name))
-            for event in "mousePressed", "mouseReleased":
-                self.send("Input.dispatchMouseEvent", type=event, button="left", clickCount=1, **point)
+            self.click_at(until(f"a control '{name}'", lambda: self.probe("point", name)))
+
+    def click_at(self, point, clicks=1):
+        for event in "mousePressed", "mouseReleased":
+            self.send("Input.dispatchMouseEvent", type=event, button="left", clickCount=clicks, **point)
 
     def press(self, key):
         event = {"key": key, "windowsVirtualKeyCode": KEYS[key]}

@@ -3,13 +3,10 @@ import base64
 import json
 import re
 import subprocess
-import sys
 import time
-import traceback
 from pathlib import Path
 
-from browser import Browser
-from nodes import DOMAIN, PORT, Nodes, kluis, run, until
+from nodes import DOMAIN, PORT, kluis, run, until
 
 PORTAL = f"https://management.{DOMAIN}:{PORT}/portal/"
 USER, PASSWORD = "ann@example.org", "correct horse + battery"
@@ -21,12 +18,15 @@ LARGE = 5000
 VAULTS = {1280: ("shop", "shop-spare"), 360: ("payments-of-the-web-shop", "payments-spare")}
 
 
-def prepare():
-    """Returns a service principal that has no permissions yet, after creating the test data."""
-    kluis("vault create --name archive --enable-rbac-authorization true")
+def create_user():
     kluis(f"principal create --kind user --name {USER} --password", PASSWORD)
     for role in "Owner", "Key Vault Administrator":
         kluis(f"role assignment create --assignee {USER} --scope / --role", role)
+
+
+def prepare():
+    """Returns a service principal that has no permissions yet, after creating the test data."""
+    kluis("vault create --name archive --enable-rbac-authorization true")
     for i in range(MANY):
         kluis(f"secret set --vault-name archive --name old-{i:03} --value x")
     kluis("vault create --name large --enable-rbac-authorization true")
@@ -55,8 +55,18 @@ def submit(b, opener, fields, button, *outcome):
     b.sees(*outcome)
 
 
+def accept(b, button, *outcome):
+    """Answers the question of a form for a new version."""
+    b.click("Accept these changes", button)
+    b.sees(*outcome)
+
+
 def refresh_until(b, text):
-    until(f"'{text}' after a refresh", lambda: text in b.text() or b.click("Refresh"), 0.2)
+    def has_text():
+        until("the checks", lambda: "Checking the cluster" not in b.text())
+        return text in b.text()
+
+    until(f"'{text}' after a refresh", lambda: has_text() or b.click("Refresh"), 0.2)
 
 
 def search_audit(b, words):
@@ -179,8 +189,10 @@ class Journeys:
         for file in "mail.crt", "mail.pfx":
             submit(b, "Import version", {"File": file}, "Import", "must be a JSON Web Key")
             b.click("Cancel")
-        for n, file in enumerate(("sec1.pem", "pkcs8.pem", "pkcs1.pem"), 2):
-            submit(b, "Import version", {"File": file}, "Import", f"{n} of {n}")
+        for n, file, change in (2, "sec1.pem", "EC P-256 → EC P-384"), (3, "pkcs8.pem", "EC P-384 → RSA 2048"):
+            submit(b, "Import version", {"File": file}, "Import", f"Key type: {change}")
+            accept(b, "Import", f"{n} of {n}")
+        submit(b, "Import version", {"File": "pkcs1.pem"}, "Import", "4 of 4")
         modulus = bytes.fromhex(run("openssl", "rsa", "-in", "pkcs8.pem", "-noout", "-modulus").split("=")[1])
         b.click("Show public key…")
         b.sees(base64.urlsafe_b64encode(modulus).decode().rstrip("="))
@@ -257,7 +269,7 @@ class Journeys:
             file = Path(f"{self.vault}-{name}.{kind}backup")
             until(file, lambda: file.exists() and file.stat().st_size)
         b.click("Vaults", self.spare)
-        submit(b, "Restore Backup", {"File": "mail.crt"}, "OK", "This is not a kluis backup blob.")
+        submit(b, "Restore Backup", {"File": "mail.crt"}, "OK", "This is not a kluis backup file.")
         b.look("restore-backup")
         b.click("Cancel")
         kluis(f"secret backup --vault-name {self.vault} --name settings --file {self.vault}-settings.secretbackup")
@@ -343,8 +355,7 @@ class Journeys:
         b.sees("does not inherit them")
         assert b.evaluate("document.querySelector('dialog select').value") == ""
         b.click("Cancel", "Keys")
-        submit(b, "Generate key", {"Name": "signing"}, "Generate", "exists and has settings that you may not read")
-        b.sees("does not inherit the current settings")  # This is the only warning for a user who may not list keys.
+        submit(b, "Generate key", {"Name": "signing"}, "Generate", "“signing” exists", "Settings that you may not read")
         b.click("Cancel")
         submit(b, "Generate key", {"Name": "fresh"}, "Generate", "1 of 1")
         kluis("principal update --enabled false --id", self.robot["appId"])
@@ -383,7 +394,7 @@ class Journeys:
         b.click("Vaults", "large")
         for text, found in (("nowhere", []), ("M-4999", ["item-4999"]),
                             ("BÜRO r&d+ izmir ΝΗΣ", ["item-4998"]),
-                            ("Büro: İZMİR", ["item-4998"]), ("büro=ankara", ["item-4996"]),
+                            ("Büro: İZMİR R&D+ ΝΗΣΙ", ["item-4998"]), ("büro=ankara", ["item-4996"]),
                             ("Cost Center: EU:a=1", ["item-4998"]),
                             ("büro:", ["item-4996", "item-4998"])):
             b.text()
@@ -422,7 +433,7 @@ class Journeys:
         b.click("Recover selected secrets")
         b.look("recover")
         b.click("Recover")
-        b.sees("Recovered 8 of 9 secrets", "Failed Secret exists already: item-0015")
+        b.sees("Recovered 8 of 9 secrets", "Failed It has already been recovered")
         b.look("recovered")
         assert b.probe("focused") == "Results"
         b.press("Escape")
@@ -516,7 +527,7 @@ class Journeys:
         b.sees("127.0.0.1 Refused")
         assert stored() == ("Deny", ["127.0.0.2/31", "::/0"])
         b.click("Secrets")
-        b.sees("Client address is not authorized")
+        b.sees("firewall refuses your address, 127.0.0.1")
         b.click("Firewall", "Edit")
         kluis(f"vault network-rule add --name {self.vault} --ip-address 10.1.0.0/16")
         b.fill({"Rules": "127.0.0.0/8"})
@@ -617,15 +628,14 @@ class Journeys:
             "x509CertificateProperties": {"subject": "CN=Example CA", "basicConstraints": {"ca": True}}}))
         first = public_key()
         b.click("Vaults", self.vault, "Certificates")
-        submit(b, "Generate certificate", {"Name": name, **subject}, "Generate", "exists and reuses its key")
+        submit(b, "Generate certificate", {"Name": name, **subject}, "Generate", "Reuses its key: Yes → No")
         b.click("Cancel", name)
-        submit(b, "Generate version", subject, "Generate", "2 of 2")
+        submit(b, "Generate version", {}, "Generate", "2 of 2")
         assert public_key() == first
         b.click("Generate version", "Reuse the current key…")
-        b.fill(subject)
         b.look("generate-version")
         b.click("Generate")
-        b.sees("3 of 3")
+        accept(b, "Generate", "3 of 3")
         assert public_key() != first
 
     def a_new_version_of_a_key_is_no_weaker(self, b):
@@ -648,13 +658,14 @@ class Journeys:
         b.evaluate("""probe.reword = ['"EC"', '"EC-HSM"']""")
         submit(b, "Import version", {"File": "sec1.pem"}, "Import", "configured for HSM keys")
         b.click("Cancel", "Keys")
-        submit(b, "Generate key", {"Name": "held"}, "Generate", "exists and is protected")
+        submit(b, "Generate key", {"Name": "held"}, "Generate", "Protected by an HSM: Yes → No")
         b.click("Cancel", "held")
         submit(b, "Generate version", {}, "Generate", "configured for HSM keys")
         b.evaluate("probe.reword = null")
         b.look("generate-key-version")
-        b.click("Cancel", "Generate version", "Allow only…", "Generate")
-        b.sees("4 of 4")
+        b.click("Cancel", "Generate version", "Allow all operations…", "Generate")
+        b.sees("Operations: Sign → All")
+        accept(b, "Generate", "4 of 4")
         assert properties("held") == ["EC", "P-384", ["sign", "verify"]]
         # The form's own comparison sees the old operations, as if they had been limited just after it.
         b.click("Generate version")
@@ -685,7 +696,7 @@ class Journeys:
         b.click("Vaults", "archive", "Restore Backup")
         b.fill({"File": "mail.crt"})
         b.click_and_leave("OK", "history.back()")
-        b.sees("Restore Backup: ", "not a kluis backup blob")
+        b.sees("Restore Backup: ", "not a kluis backup file")
 
     def no_answer_is_used_after_signing_out(self, b):
         b.click("Vaults", "archive", "old-000", "Download Backup")
@@ -716,7 +727,7 @@ class Journeys:
         assert ["health", "Failed", "n1"] in [row[:3] for row in b.rows()]
         b.look("cluster-failed-over")
         self.nodes.start("n1")
-        refresh_until(b, "All nodes are healthy")
+        refresh_until(b, "The nodes report no problem")
         until("the failback", lambda: "Failed over" not in b.text() or b.click("Refresh"), 0.2)
         until("the findings", lambda: ["restart", "Passed"] in [row[:2] for row in b.rows()], 0.2)
         b.look("cluster")
@@ -821,46 +832,3 @@ class LastJourneys:
         b.evaluate("{ const now = Date.now; Date.now = () => now() + 3_600_000; }")  # The session must renew its token.
         b.click("Vaults")
         b.sees("archive", "Sign out")
-
-
-def travel(b, journeys):
-    """Yields for each journey whether it passed, and stops after the first failure."""
-    for name in (name for name in vars(type(journeys)) if not name.startswith("_")):
-        began = time.monotonic()
-        try:
-            getattr(journeys, name)(b)
-            assert not b.complaints, b.complaints
-        except Exception:
-            print(f"FAILED {b.width}: {name}\n{traceback.format_exc()}\n{b.evaluate('document.body.innerText')[-2000:]}")
-            print(run("tail", "-n", "5", "n1.log", "n2.log", "n3.log"))
-            b.photograph("failed")
-            yield False
-            return
-        print(f"ok {b.width}: {name.replace('_', ' ')} ({time.monotonic() - began:.1f} s)")
-        yield True
-
-
-def main():
-    results = []
-    try:
-        nodes = Nodes(["archive", "large", *(f"{use}-{width}" for use in ("moved", "stale") for width in VAULTS),
-                       *sum(VAULTS.values(), ())])
-        b = Browser("ca/ca.crt", sys.argv[1])
-        nodes.wait_until_well()
-        robot = prepare()
-        for width, vaults in VAULTS.items():
-            if all(results):
-                b.resize(width)
-                b.requests.clear()
-                results += travel(b, Journeys(nodes, robot, *vaults))
-        if all(results):
-            results += travel(b, LastJourneys())
-    except Exception:
-        traceback.print_exc()
-        results.append(False)
-    print(f"{results.count(True)} passed, {results.count(False)} failed")
-    return 0 if all(results) else 1
-
-
-if __name__ == "__main__":
-    sys.exit(main())

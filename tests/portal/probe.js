@@ -70,7 +70,11 @@
       if (!control) return null;
       control.scrollIntoView({ block: 'nearest' });
       const { x, y, width, height } = control.getClientRects()[0];
-      return { x: x + width / 2, y: y + height / 2 };
+      const point = { x: x + width / 2, y: y + height / 2 };
+      const news = document.elementFromPoint(point.x, point.y)?.closest('#news');
+      if (!news || news.contains(control)) return point;
+      news.querySelector('button').click(); // The message covers the control.
+      return null;
     },
 
     enter(name, value) {
