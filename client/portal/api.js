@@ -55,7 +55,7 @@ async function send(url, options, ended) {
       const body = JSON.parse((await response.text()) || 'null');
       if (body && response.headers.has('ETag')) etags.set(body, response.headers.get('ETag'));
       if (response.ok) return body;
-      error = errorOf(response.status, body);
+      error = errorOf(response.status, body, options.method);
     } catch {
       error = new ApiError(0, `${url.host} does not answer, or this browser does not trust its certificate.`);
     }

@@ -65,14 +65,15 @@ const REWORDINGS = [
 export const IF_UNAVAILABLE = 'If the cluster has lost most of its nodes, it cannot answer until they return. ' +
   'To find out, ask an operator to run:\nkluis cluster status';
 
-// Returns the error for a response with this status and body.
-export function errorOf(status, body) {
+// Returns the error for a response with this status and body, to a request with this method.
+export function errorOf(status, body, method) {
   const code = body?.error?.innererror?.code ?? body?.error?.code;
   const text = BY_CODE[code] ?? body?.error?.message ?? body?.error_description ?? `The node answered with status ${status}.`;
   const plain = capitalized(REWORDINGS.reduce((result, [pattern, words]) => result.replace(pattern, words), text));
   const error = new ApiError(status, plain, code);
   [, error.kind, error.permission] = text.match(/does not have (secret|key|certificate)s (\w+) permission/) ?? [];
   if (body?.error === 'temporarily_unavailable' && status === 503) error.message = 'The cluster cannot sign you in now.';
+  if (method === 'GET') error.message = error.message.replace('; a write may or may not have been applied', '');
   if (status === 503 || status === 504) error.message += `\n${IF_UNAVAILABLE}`;
   return error;
 }
