@@ -110,7 +110,7 @@ class Results:
         for name in RESULT_VAULTS:
             kluis(f"vault create --name {name} --enable-rbac-authorization", json.dumps(name != "by-policies"))
         run("openssl", *"req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout new.key -out new.crt "
-                        "-subj /CN=new -addext subjectAltName=DNS:new.example.org".split())
+                        "-days 400 -subj /CN=new -addext subjectAltName=DNS:new.example.org".split())
         run("openssl", *"pkcs12 -export -inkey new.key -in new.crt -out new.pfx -passout pass:sesame".split())
         Path("new.pem").write_text(Path("new.key").read_text() + Path("new.crt").read_text())
         run("openssl", *"req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout leaf.key -out leaf.crt "
@@ -160,6 +160,37 @@ class Results:
         before["x509CertificateProperties"]["subjectAlternativeNames"]["dnsNames"] = ["c.example.org"]
         before["x509CertificateProperties"]["validityInMonths"] = 60
         assert policy_of("site") == before
+
+    def a_certificate_keeps_its_internal_issuer(self, b):
+        kluis(f"certificate create {FORMS} --name root --policy", json.dumps({
+            "issuerParameters": {"name": "Self"}, "keyProperties": {"keyType": "EC", "exportable": False},
+            "x509CertificateProperties": {"subject": "CN=Root", "basicConstraints": {"ca": True}}}))
+        kluis(f"certificate issuer create {FORMS} --issuer-name internal --provider-name Kluis --ca root "
+              "--dns-names example.org --max-lifetime P90D")
+        create_certificate("inner", {"issuerParameters": {"name": "internal"}, "keyProperties": {"keyType": "EC"},
+                                     "x509CertificateProperties": {"subject": "CN=example.org"}})
+        before = policy_of("inner")
+        enter(b, "vaults/forms/certificates/inner")
+        submit(b, "Generate version", {}, "Generate", "2 of 2", "Issuer\nCN=Root")
+        assert policy_of("inner") == before
+
+    def a_user_who_may_not_read_loses_nothing_unasked(self, b):
+        vault = "--vault-name by-policies"
+        kluis(f"certificate create {vault} --name blind --policy", json.dumps(POLICY))
+        kluis(f"secret set {vault} --name unseen --value 1 {DATES}")
+        enter_as_new(b, "uma", "vaults")
+        kluis("vault set-policy --name by-policies --upn uma --secret-permissions set "
+              "--certificate-permissions list create import")
+        go(b, "vaults/by-policies/certificates/blind")
+        submit(b, "Generate version", {}, "Generate", "2 of 2")
+        policy = kluis(f"certificate show {vault} --name blind")["policy"]
+        assert policy["x509CertificateProperties"]["validityInMonths"] == 120
+        submit(b, "Import version", {"File": "new.pem"}, "Import", "Settings that you may not read are replaced")
+        accept(b, "Import", "3 of 3")
+        assert not kluis(f"certificate show {vault} --name blind")["policy"]["keyProperties"]["exportable"]
+        b.click("Secrets")
+        submit(b, "Set secret", {"Name": "unseen", "Value": "2"}, "Set", "You may not list secrets")
+        assert kluis(f"secret show {vault} --name unseen")["value"] == "1"
 
     def an_imported_certificate_stays_unexportable(self, b):
         create_certificate("locked", POLICY)
@@ -257,16 +288,12 @@ class Results:
         assert versions("certificate", "taken-too") == 1
 
     def a_key_without_an_expiry_never_rotates(self, b):
-        kluis(f"key create {FORMS} --name still --kty EC")
+        kluis(f"key create {FORMS} --name still --kty EC {DATES}")
         kluis(f"key rotation-policy update {FORMS} --name still --value", json.dumps({
-            "lifetimeActions": [{"trigger": {"timeAfterCreate": "P30D"}, "action": {"type": "Rotate"}}]}))
-        enter(b, "vaults/forms/keys/still")
-        b.sees("Automatic, 30 days after creation")
-        # The command may report the missing expiry with its exit code.
-        subprocess.run(["kluis", *f"key rotation-policy update {FORMS} --name still --value".split(), json.dumps({
             "lifetimeActions": [{"trigger": {"timeBeforeExpiry": "P30D"}, "action": {"type": "Rotate"}}],
-            "attributes": {"expiryTime": "P1Y"}})], capture_output=True)
-        b.click("Refresh")
+            "attributes": {"expiryTime": "P1Y"}}))
+        enter(b, "vaults/forms/keys/still")
+        b.click("Edit dates…", "Clear Expires", "Save")
         b.sees("Never rotates", "has no expiry")
         assert "Automatic" not in b.text()
         submit(b, "Edit dates…", {"Expires": "2090-01-01T12:00"}, "Save", "Automatic, 30 days before expiry")
