@@ -31,7 +31,7 @@ struct kluis_vault {
     uint64_t deleted_ms, scheduled_purge_ms; /* Unix milliseconds; 0 = not deleted */
     const char *mirror;        /* the paired region that mirrors the vault; "" = none */
     const char *leader_region; /* the region that serves the vault; "" in lists */
-    bool mirror_current;       /* The mirror is up to date. Always false in lists. */
+    bool mirror_current;       /* The mirror is connected and up to date. False in lists. */
     uint64_t mirror_lag;       /* log entries that the mirror lacks */
     bool role_based;           /* The vault uses RBAC instead of access policies. */
     uint32_t purge_approvals;  /* how many other principals must approve a purge */

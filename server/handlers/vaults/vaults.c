@@ -45,13 +45,16 @@ static void add_placement(struct kl_call *call, Kluis__V1__Vault *vault)
     for (size_t i = 0; i < status.members_n && place.mirror != NULL; i++) {
         const struct kl_group_member *m = &status.members[i];
 
-        if (m->match_index > best && strcmp(region_of(call->node, m->node_id), place.mirror) == 0) {
-            best = m->match_index;
+        if (strcmp(region_of(call->node, m->node_id), place.mirror) == 0) {
+            best = m->match_index > best ? m->match_index : best;
+            /* A mirror that is down has no lag until the next write. */
+            vault->mirror_current |= m->match_index >= status.last_index &&
+                                     (m->node_id == call->node->node_id ||
+                                      call->node->connected(call->node->ctx, m->node_id));
         }
     }
     if (place.mirror != NULL) {
         vault->mirror = kl_arena_text(call->arena, place.mirror);
-        vault->mirror_current = best >= status.last_index;
         vault->mirror_lag = best < status.last_index ? status.last_index - best : 0;
     }
     for (size_t i = 0; i < call->node->nodes_n; i++) {

@@ -65,6 +65,18 @@ TEST(regions, vault_show)
         harness_sleep_ms(20);
     }
     CHECK(current);
+
+    wait_leader_region(client, "in-east", "east");
+    cluster_kill(c, 0);
+    cluster_kill(c, 1);
+    until = harness_now_us() + SETTLE_MS * 1000ULL;
+    while (current && harness_now_us() < until) {
+        CHECK_EQ(kluis_vault_get(client, "in-east", 20000, &vault), KLUIS_OK);
+        current = vault->mirror_current;
+        kluis_vault_free(vault);
+        harness_sleep_ms(20);
+    }
+    CHECK(!current);
     kluis_close(client);
     cluster_free(c);
 }
