@@ -39,6 +39,10 @@ KL_MUST_USE enum kl_status kl_pkey_take_size(uint32_t bits, struct kl_pkey **out
 KL_MUST_USE enum kl_status kl_pkey_read_jwk(struct kl_bytes text, struct kl_pkey **out,
                                             uint32_t *operations, struct kl_flaw *flaw);
 
+/* Works like kl_pkey_read(), but leaves the PEM blocks that are no private keys to the caller. */
+KL_MUST_USE enum kl_status kl_pkey_read_among(struct kl_bytes file, const char *password,
+                                              struct kl_pkey **out, struct kl_flaw *flaw);
+
 /* The error text for a file in which nothing looks like a key. */
 #define KL_NO_KEY "the file must hold a private key as JWK, PEM or DER"
 
@@ -60,6 +64,32 @@ bool kl_text_holds(struct kl_bytes text, const char *words);
 /* Sets *text to the file's text without a byte-order mark. UTF-16 is converted to UTF-8 in *room.
  * Returns false if the file has a UTF-16 mark but is not valid UTF-16. */
 KL_MUST_USE bool kl_text_plain(struct kl_bytes file, struct kl_buf *room, struct kl_bytes *text);
+
+/* ---- the parts of a file (pem.c) ---- */
+
+/* The field of a flaw that names a part of a file which would be left over. */
+#define KL_FIELD_REST "file_part"
+
+/* One block of a PEM file. The callback of kl_pem_blocks() may decrypt `der` in place. */
+struct kl_pem_block {
+    unsigned number; /* The first block has the number 1. */
+    char *name, *header;
+    uint8_t *der;
+    long len;
+};
+typedef enum kl_status (*kl_pem_fn)(void *arg, const struct kl_pem_block *block);
+/* Passes each block to `fn` until that fails. Returns KL_INVALID_ARGUMENT with *flaw if the text
+ * also holds a damaged block, which is reported for `field`, or a key or certificate in another format. */
+KL_MUST_USE enum kl_status kl_pem_blocks(struct kl_bytes text, kl_pem_fn fn, void *arg,
+                                         const char *field, struct kl_flaw *flaw);
+bool kl_pem_is_private_key(const struct kl_pem_block *block);
+/* Checks a block that an import does not store. It accepts EC parameters, and a public key that is
+ * part of one of the n DER encodings in `known`. */
+KL_MUST_USE enum kl_status kl_pem_check_rest(const struct kl_pem_block *block,
+                                             const struct kl_buf *known, size_t n,
+                                             struct kl_flaw *flaw);
+/* Returns true if only white space and zeros follow `at` in the data. */
+bool kl_der_ends_at(struct kl_bytes data, const uint8_t *at);
 
 /* ---- RSA decryption by the HSM (held.c); these return the holder's statuses ---- */
 

@@ -15,7 +15,7 @@
 struct kl_pkey;
 
 /* Describes invalid input for an error message: the field, and a statement of the rule that it
- * breaks. It never quotes the input. */
+ * breaks. It never quotes a secret part of the input. */
 struct kl_flaw {
     char field[32];
     char limit[200];
@@ -42,7 +42,8 @@ KL_MUST_USE enum kl_status kl_pkey_new(const Kluis__Store__KeyPart *wanted,
  * Text may have a byte-order mark or any line ends, or be UTF-16. password is NULL if none was
  * given. *operations receives a JWK's key_ops, sign and verify for an RSA-PSS key, and otherwise 0.
  * If key_ops has only import or export, it receives UINT32_MAX, which no type of key supports.
- * Fails with KL_INVALID_ARGUMENT or KL_TOO_LARGE and *flaw. */
+ * Fails with KL_INVALID_ARGUMENT or KL_TOO_LARGE and *flaw, also if the file holds more than that
+ * key. */
 KL_MUST_USE enum kl_status kl_pkey_read(struct kl_bytes file, const char *password,
                                         struct kl_pkey **out, uint32_t *operations,
                                         struct kl_flaw *flaw);

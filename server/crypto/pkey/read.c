@@ -62,7 +62,12 @@ struct reading {
     bool old_cipher;      /* The key is encrypted with a cipher that OpenSSL no longer supports. */
     bool other;           /* The key is neither RSA nor EC. */
     bool large;
-    bool pss; /* an RSA key that the file restricts to PSS signatures */
+    bool pss;                 /* an RSA key that the file restricts to PSS signatures */
+    bool trailing;            /* Further data follows the key's DER. */
+    uint64_t left;            /* Remaining budget of key derivation rounds. */
+    EVP_PKEY *evp;            /* The first key of a PEM file. */
+    struct kl_buf public_key; /* The public part of that key, in DER. */
+    struct kl_flaw *flaw;
 };
 
 static int give_password(char *out, int size, int writing, void *arg)
@@ -138,14 +143,14 @@ static EVP_PKEY *read_plain(struct kl_bytes der, struct reading *r)
 
     if (info != NULL) {
         evp = read_pkcs8(info, r);
-        PKCS8_PRIV_KEY_INFO_free(info);
-        return evp;
     }
-    for (size_t i = 0; i < sizeof types / sizeof types[0] && evp == NULL; i++) {
+    for (size_t i = 0; info == NULL && i < sizeof types / sizeof types[0] && evp == NULL; i++) {
         ERR_clear_error(); /* Stale entries in OpenSSL's error queue change how it decodes keys. */
         p = der.ptr;
         evp = d2i_PrivateKey(types[i], NULL, &p, (long)der.len);
     }
+    PKCS8_PRIV_KEY_INFO_free(info);
+    r->trailing |= evp != NULL && !kl_der_ends_at(der, p);
     return evp;
 }
 
@@ -154,12 +159,11 @@ static EVP_PKEY *read_sealed(const X509_SIG *sealed, struct reading *r)
 {
     PKCS8_PRIV_KEY_INFO *info = NULL;
     const X509_ALGOR *algorithm = NULL;
-    uint64_t left = KL_ROUNDS_MAX;
     EVP_PKEY *evp;
 
     X509_SIG_get0(sealed, &algorithm, NULL);
     r->asked = true;
-    r->too_costly = !kl_sealed_is_cheap(algorithm, &left);
+    r->too_costly = !kl_sealed_is_cheap(algorithm, &r->left);
     if (r->password != NULL && !r->too_costly) {
         ERR_clear_error();
         info = PKCS8_decrypt(sealed, r->password, (int)strlen(r->password));
@@ -182,7 +186,7 @@ static EVP_PKEY *read_der(struct kl_bytes der, struct reading *r)
     }
     sealed = d2i_X509_SIG(NULL, &p, (long)der.len);
     evp = sealed != NULL ? read_sealed(sealed, r) : read_plain(der, r);
-
+    r->trailing |= sealed != NULL && !kl_der_ends_at(der, p);
     X509_SIG_free(sealed);
     return evp;
 }
@@ -202,31 +206,62 @@ static EVP_PKEY *read_block(char *header, uint8_t *der, long n, struct reading *
     return read_der(kl_bytes_of(der, (size_t)n), r);
 }
 
-/* Reads the first private key in a PEM file. Only the block name that OpenSSL reports decides how a
- * block is treated. */
-static EVP_PKEY *read_pem(struct kl_bytes text, struct reading *r)
+/* Takes the first private key of a PEM file, and refuses a different one. Only the block name that
+ * OpenSSL reports decides how a block is treated. */
+static enum kl_status take_key(void *arg, const struct kl_pem_block *block)
 {
-    static const char ending[] = "PRIVATE KEY";
-    BIO *in = BIO_new_mem_buf(text.ptr, (int)text.len);
-    EVP_PKEY *evp = NULL;
-    char *name = NULL;
-    char *header = NULL;
-    uint8_t *der = NULL;
-    bool found = false;
-    long n = 0;
+    struct reading *r = arg;
+    EVP_PKEY *evp;
+    bool same;
 
-    while (in != NULL && !found && PEM_read_bio(in, &name, &header, &der, &n) == 1) {
-        const size_t len = strlen(name);
-
-        found = len >= sizeof ending - 1 && strcmp(name + len - (sizeof ending - 1), ending) == 0;
-        r->other = strcmp(name, "DSA PRIVATE KEY") == 0;
-        evp = found && !r->other ? read_block(header, der, n, r) : NULL;
-        OPENSSL_free(name);
-        OPENSSL_free(header);
-        OPENSSL_clear_free(der, (size_t)n);
+    if (!kl_pem_is_private_key(block)) {
+        return KL_OK;
     }
-    BIO_free(in);
-    return evp;
+    r->other = strcmp(block->name, "DSA PRIVATE KEY") == 0;
+    evp = r->other ? NULL : read_block(block->header, block->der, block->len, r);
+    if (r->evp == NULL) {
+        r->evp = evp;
+        return evp == NULL ? KL_NOT_FOUND : KL_OK;
+    }
+    same = evp != NULL && EVP_PKEY_eq(r->evp, evp) == 1;
+    EVP_PKEY_free(evp);
+    return same ? KL_OK
+                : kl_flaw(r->flaw, KL_INVALID_ARGUMENT, KL_FIELD_REST,
+                          "PEM block %u is a second private key; import each key from a file of "
+                          "its own",
+                          block->number);
+}
+
+static enum kl_status check_other_block(void *arg, const struct kl_pem_block *block)
+{
+    struct reading *r = arg;
+
+    if (strcmp(block->name, PEM_STRING_X509) == 0) {
+        return kl_flaw(r->flaw, KL_INVALID_ARGUMENT, KL_FIELD_REST,
+                       "PEM block %u is a certificate, which a key cannot store; import the file "
+                       "as a certificate, or extract the key with openssl pkey -in OLD -out NEW",
+                       block->number);
+    }
+    return kl_pem_is_private_key(block) ? KL_OK
+                                        : kl_pem_check_rest(block, &r->public_key, 1, r->flaw);
+}
+
+/* Refuses the blocks of a PEM file that do not belong to its key. */
+static enum kl_status check_other_blocks(struct kl_bytes text, const EVP_PKEY *evp,
+                                         struct reading *r)
+{
+    const int n = i2d_PUBKEY(evp, NULL);
+    uint8_t *to = NULL;
+    enum kl_status st;
+
+    r->public_key = KL_BUF(KL_KEY_FILE_MAX);
+    st = n <= 0 ? KL_CRYPTO : kl_buf_grow(&r->public_key, (size_t)n, &to);
+    if (st == KL_OK) {
+        (void)i2d_PUBKEY(evp, &to);
+        st = kl_pem_blocks(text, check_other_block, r, "key", r->flaw);
+    }
+    kl_buf_wipe(&r->public_key);
+    return st;
 }
 
 static bool is_pkcs12(struct kl_bytes der)
@@ -350,19 +385,46 @@ enum kl_status kl_pkey_take_sound(EVP_PKEY *evp, struct kl_pkey **out, struct kl
     return KL_OK;
 }
 
-static enum kl_status read_file(struct kl_bytes text, const char *given, struct kl_pkey **out,
-                                uint32_t *operations, struct kl_flaw *flaw)
+static enum kl_status read_file(struct kl_bytes text, const char *given, bool alone,
+                                struct kl_pkey **out, uint32_t *operations, struct kl_flaw *flaw)
 {
     const bool pem = kl_text_holds(text, "-----BEGIN ");
-    struct reading r = {.password = given};
-    EVP_PKEY *evp = pem ? read_pem(text, &r) : read_der(text, &r);
+    struct reading r = {.password = given, .left = KL_ROUNDS_MAX, .flaw = flaw};
+    struct kl_pkey *key = NULL;
+    enum kl_status st = KL_OK;
 
+    if (pem) {
+        st = kl_pem_blocks(text, take_key, &r, "key", flaw);
+    } else {
+        r.evp = read_der(text, &r);
+    }
+    if (r.evp == NULL) {
+        return st == KL_INVALID_ARGUMENT && strcmp(flaw->field, KL_FIELD_REST) == 0
+                   ? st
+                   : explain(text, pem, &r, flaw);
+    }
+    if (st == KL_OK && r.trailing) {
+        st = kl_flaw(flaw, KL_INVALID_ARGUMENT, KL_FIELD_REST,
+                     "further data follows the private key, and would not be stored; remove it, "
+                     "or convert each part of the file to PEM");
+    }
+    if (st != KL_OK) {
+        EVP_PKEY_free(r.evp);
+        return st;
+    }
+    st = kl_pkey_take_sound(r.evp, &key, flaw);
+    st = st == KL_OK && pem && alone ? check_other_blocks(text, key->evp, &r) : st;
+    if (st != KL_OK) {
+        kl_pkey_free(key);
+        return st;
+    }
+    *out = key;
     *operations = r.pss ? KL_KEY_SIGN | KL_KEY_VERIFY : 0;
-    return evp == NULL ? explain(text, pem, &r, flaw) : kl_pkey_take_sound(evp, out, flaw);
+    return KL_OK;
 }
 
-enum kl_status kl_pkey_read(struct kl_bytes file, const char *password, struct kl_pkey **out,
-                            uint32_t *operations, struct kl_flaw *flaw)
+static enum kl_status read_any(struct kl_bytes file, const char *password, bool alone,
+                               struct kl_pkey **out, uint32_t *operations, struct kl_flaw *flaw)
 {
     struct kl_buf room = KL_BUF(2 * KL_KEY_FILE_MAX);
     struct kl_bytes text;
@@ -389,9 +451,23 @@ enum kl_status kl_pkey_read(struct kl_bytes file, const char *password, struct k
     ERR_clear_error(); /* Stale entries in OpenSSL's error queue change how it decodes keys. */
     st = blanks < text.len && text.ptr[blanks] == '{'
              ? kl_pkey_read_jwk(text, out, operations, flaw)
-             : read_file(text, password, out, operations, flaw);
+             : read_file(text, password, alone, out, operations, flaw);
     ERR_clear_error();
     kl_private_leave();
     kl_buf_wipe(&room);
     return kl_private_status(st);
+}
+
+enum kl_status kl_pkey_read(struct kl_bytes file, const char *password, struct kl_pkey **out,
+                            uint32_t *operations, struct kl_flaw *flaw)
+{
+    return read_any(file, password, true, out, operations, flaw);
+}
+
+enum kl_status kl_pkey_read_among(struct kl_bytes file, const char *password, struct kl_pkey **out,
+                                  struct kl_flaw *flaw)
+{
+    uint32_t operations;
+
+    return read_any(file, password, false, out, &operations, flaw);
 }

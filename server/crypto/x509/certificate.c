@@ -460,6 +460,7 @@ enum kl_status kl_certificate_facts(struct kl_bytes der, struct kl_certificate_f
     }
     out->not_before_s = kl_seconds_of(X509_get0_notBefore(cert));
     out->not_after_s = kl_seconds_of(X509_get0_notAfter(cert));
+    out->self_issued = X509_NAME_cmp(X509_get_issuer_name(cert), X509_get_subject_name(cert)) == 0;
     out->forbids_data = forbids_data(cert);
     out->cut = kl_subject_print(X509_get_subject_name(cert), KL_SUBJECT_RFC_4514, out->subject,
                                 sizeof out->subject);

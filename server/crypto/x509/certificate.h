@@ -26,6 +26,7 @@ struct kl_certificate_facts {
     char subject[KL_SUBJECT_SIZE]; /* In RFC 4514 form: "CN=example.com, O=Example". */
     bool cut;                      /* The subject was truncated to fit. */
     bool forbids_data; /* The key usage extension is present and lacks dataEncipherment. */
+    bool self_issued;  /* The issuer's name is the subject. */
 };
 /* Reads the properties of a DER certificate. Returns KL_CORRUPT if it cannot be parsed. */
 KL_MUST_USE enum kl_status kl_certificate_facts(struct kl_bytes der,
@@ -140,15 +141,19 @@ KL_MUST_USE enum kl_status kl_issuance_limits(const struct kl_x509_chain *chain,
 /* ---- files (read.c) ---- */
 
 /* Adds the certificates in a file to the chain. Accepts DER, PEM, bare base64 and PKCS#7, in any
- * order. */
+ * order. Refuses a file that holds anything else, such as a private key. */
 KL_MUST_USE enum kl_status kl_chain_read(struct kl_bytes file, struct kl_x509_chain *chain,
                                          struct kl_flaw *flaw);
 /* Orders a chain: the key's certificate first, then each issuer in turn, then unrelated
  * certificates. Returns KL_INVALID_ARGUMENT if no certificate matches the key. */
 KL_MUST_USE enum kl_status kl_chain_order(struct kl_x509_chain *chain,
                                           const Kluis__Store__KeyPart *key, struct kl_flaw *flaw);
+/* Refuses an ordered chain with a further certificate that cannot serve as an issuer, such as the
+ * successor of the first. Chains that earlier releases stored may have one. */
+KL_MUST_USE enum kl_status kl_chain_check_rest(const struct kl_x509_chain *chain,
+                                               struct kl_flaw *flaw);
 /* Reads a private key and its certificates from PKCS#12 or PEM; *pkcs12 reports which. password is
- * NULL if none was given. */
+ * NULL if none was given. Refuses a file that holds anything else. */
 KL_MUST_USE enum kl_status kl_certificate_read(struct kl_bytes file, const char *password,
                                                struct kl_pkey **key, struct kl_x509_chain *chain,
                                                bool *pkcs12, struct kl_flaw *flaw);

@@ -2,10 +2,11 @@
  * Reads certificates in any format that openssl and browsers write, and sorts them into the order
  * that TLS uses.
  */
-#include "server/crypto/x509/certificate.h"
+#include "server/crypto/x509/impl.h"
 
 #include "common/base64.h"
 #include "common/fips.h"
+#include "common/os/datetime.h"
 #include "server/crypto/pkey/impl.h"
 #include "server/crypto/private.h"
 #include "server/crypto/x509/old_ciphers.h"
@@ -73,63 +74,100 @@ static enum kl_status add_all(struct kl_x509_chain *chain, const STACK_OF(X509) 
 
 /* ---- files without a private key ---- */
 
-/* A password callback that always fails. Without it, OpenSSL would prompt on the node's
- * terminal. */
-static int no_password(char *out, int size, int writing, void *arg)
+static enum kl_status left_over(struct kl_flaw *flaw, const char *what)
 {
-    (void)out;
-    (void)size;
-    (void)writing;
-    (void)arg;
-    return -1;
+    return kl_flaw(flaw, KL_INVALID_ARGUMENT, KL_FIELD_REST,
+                   "the file holds %s, which would not be stored; remove that part", what);
 }
 
-static enum kl_status add_signed(struct kl_x509_chain *chain, PKCS7 *p7, struct kl_flaw *flaw)
+/* Adds the certificate or the PKCS#7 list at *at, and moves *at behind it. Returns KL_NOT_FOUND if
+ * there is neither. */
+static enum kl_status read_one(const uint8_t **at, const uint8_t *end, bool trusted,
+                               struct kl_x509_chain *chain, struct kl_flaw *flaw)
 {
-    enum kl_status st = p7 != NULL && PKCS7_type_is_signed(p7) && p7->d.sign != NULL
-                            ? add_all(chain, p7->d.sign->cert, flaw)
-                            : KL_OK;
-
-    PKCS7_free(p7);
-    return st;
-}
-
-static enum kl_status read_pem(struct kl_bytes text, struct kl_x509_chain *chain,
-                               struct kl_flaw *flaw)
-{
-    BIO *in = BIO_new_mem_buf(text.ptr, (int)text.len);
-    enum kl_status st = in == NULL ? KL_NO_MEMORY : KL_OK;
-    X509 *cert;
-
-    ERR_clear_error();
-    while (st == KL_OK && (cert = PEM_read_bio_X509(in, NULL, no_password, NULL)) != NULL) {
-        st = add(chain, cert, flaw);
-        X509_free(cert);
-    }
-    if (st == KL_OK && ERR_GET_REASON(ERR_peek_last_error()) != PEM_R_NO_START_LINE) {
-        st = damaged(flaw); /* Report a damaged certificate instead of dropping it silently. */
-    }
-    if (st == KL_OK && kl_text_holds(text, "-----BEGIN PKCS7-----") && BIO_reset(in) >= 0) {
-        st = add_signed(chain, PEM_read_bio_PKCS7(in, NULL, no_password, NULL), flaw);
-    }
-    BIO_free(in);
-    return st;
-}
-
-static enum kl_status read_der(struct kl_bytes der, struct kl_x509_chain *chain,
-                               struct kl_flaw *flaw)
-{
-    const uint8_t *p = der.ptr;
-    X509 *cert = d2i_X509(NULL, &p, (long)der.len);
-    enum kl_status st = KL_OK;
+    const uint8_t *p = *at;
+    X509 *cert = trusted ? d2i_X509_AUX(NULL, &p, end - p) : d2i_X509(NULL, &p, end - p);
+    PKCS7 *p7 = NULL;
+    enum kl_status st = KL_NOT_FOUND;
 
     if (cert != NULL) {
         st = add(chain, cert, flaw);
-        X509_free(cert);
-        return st;
+    } else {
+        p = *at;
+        p7 = d2i_PKCS7(NULL, &p, end - p);
     }
-    p = der.ptr;
-    return add_signed(chain, d2i_PKCS7(NULL, &p, (long)der.len), flaw);
+    if (p7 != NULL && PKCS7_type_is_signed(p7) && p7->d.sign != NULL) {
+        st = sk_X509_CRL_num(p7->d.sign->crl) > 0 ? left_over(flaw, "a revocation list")
+                                                  : add_all(chain, p7->d.sign->cert, flaw);
+    }
+    X509_free(cert);
+    PKCS7_free(p7);
+    *at = st == KL_OK ? p : *at;
+    return st;
+}
+
+/* Adds all certificates in the data. Returns KL_NOT_FOUND if it does not start with one. */
+static enum kl_status read_der(struct kl_bytes der, bool trusted, struct kl_x509_chain *chain,
+                               struct kl_flaw *flaw)
+{
+    const uint8_t *at = der.ptr;
+    enum kl_status st;
+
+    do {
+        st = read_one(&at, der.ptr + der.len, trusted, chain, flaw);
+    } while (st == KL_OK && !kl_der_ends_at(der, at));
+    return st == KL_NOT_FOUND && at != der.ptr ? left_over(flaw, "other data after a certificate")
+                                               : st;
+}
+
+struct pem_reading {
+    struct kl_x509_chain *chain;
+    bool key_taken; /* The caller has read the file's private key. */
+    struct kl_flaw *flaw;
+};
+
+static bool holds_certificates(const struct kl_pem_block *block)
+{
+    static const char *const labels[] = {PEM_STRING_X509,         PEM_STRING_X509_OLD,
+                                         PEM_STRING_X509_TRUSTED, PEM_STRING_PKCS7,
+                                         PEM_STRING_PKCS7_SIGNED, PEM_STRING_CMS};
+
+    for (size_t i = 0; i < sizeof labels / sizeof labels[0]; i++) {
+        if (strcmp(block->name, labels[i]) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static enum kl_status take_block(void *arg, const struct kl_pem_block *block)
+{
+    const struct pem_reading *r = arg;
+    const enum kl_status st =
+        !holds_certificates(block)
+            ? KL_OK
+            : read_der(kl_bytes_of(block->der, (size_t)block->len),
+                       strcmp(block->name, PEM_STRING_X509_TRUSTED) == 0, r->chain, r->flaw);
+
+    return st == KL_NOT_FOUND ? damaged(r->flaw) : st;
+}
+
+static enum kl_status check_block(void *arg, const struct kl_pem_block *block)
+{
+    const struct pem_reading *r = arg;
+
+    return holds_certificates(block) || (r->key_taken && kl_pem_is_private_key(block))
+               ? KL_OK
+               : kl_pem_check_rest(block, r->chain->der, r->chain->n, r->flaw);
+}
+
+static enum kl_status read_pem(struct kl_bytes text, bool key_taken, struct kl_x509_chain *chain,
+                               struct kl_flaw *flaw)
+{
+    struct pem_reading r = {chain, key_taken, flaw};
+    const enum kl_status st = kl_pem_blocks(text, take_block, &r, "file", flaw);
+
+    return st == KL_OK && chain->n != 0 ? kl_pem_blocks(text, check_block, &r, "file", flaw) : st;
 }
 
 /* Reads DER, or DER in base64, which is PEM without its first and last line. */
@@ -152,13 +190,13 @@ static enum kl_status read_bare(struct kl_bytes file, struct kl_x509_chain *chai
     st = read_der(kl_base64url_decode(kl_bytes_of(text, len), text + len, &n)
                       ? kl_bytes_of(text + len, n)
                       : file,
-                  chain, flaw);
+                  false, chain, flaw);
     kl_buf_wipe(&room);
     return st;
 }
 
-enum kl_status kl_chain_read(struct kl_bytes file, struct kl_x509_chain *chain,
-                             struct kl_flaw *flaw)
+static enum kl_status read_chain(struct kl_bytes file, bool key_taken, struct kl_x509_chain *chain,
+                                 struct kl_flaw *flaw)
 {
     const size_t before = chain->n;
     struct kl_buf room = KL_BUF(2 * KL_KEY_FILE_MAX);
@@ -170,15 +208,21 @@ enum kl_status kl_chain_read(struct kl_bytes file, struct kl_x509_chain *chain,
                        KL_KEY_FILE_MAX);
     }
     if (file.len != 0 && kl_text_plain(file, &room, &text)) {
-        st = kl_text_holds(text, "-----BEGIN ") ? read_pem(text, chain, flaw)
+        st = kl_text_holds(text, "-----BEGIN ") ? read_pem(text, key_taken, chain, flaw)
                                                 : read_bare(text, chain, flaw);
     }
     kl_buf_wipe(&room);
     ERR_clear_error();
-    return st == KL_OK && chain->n == before
+    return st == KL_NOT_FOUND || (st == KL_OK && chain->n == before)
                ? kl_flaw(flaw, KL_INVALID_ARGUMENT, "file",
                          "the file holds no certificate in PEM, DER or PKCS#7 format")
                : st;
+}
+
+enum kl_status kl_chain_read(struct kl_bytes file, struct kl_x509_chain *chain,
+                             struct kl_flaw *flaw)
+{
+    return read_chain(file, false, chain, flaw);
 }
 
 /* ---- ordering the chain ---- */
@@ -266,6 +310,59 @@ enum kl_status kl_chain_order(struct kl_x509_chain *chain, const Kluis__Store__K
                                        : "no certificate in the file matches the key");
 }
 
+/* Returns how certs[nth] differs from an issuer of the leaf certs[0], or NULL if it may be one. A
+ * bundle may hold CAs that the leaf does not need; the certificate's secret delivers them too. */
+static const char *why_left_over(X509 *const *certs, size_t n, size_t nth)
+{
+    X509 *cert = certs[nth];
+    const bool ends = X509_self_signed(certs[0], 1) == 1;
+
+    if (EVP_PKEY_eq(X509_get0_pubkey(certs[0]), X509_get0_pubkey(cert)) == 1) {
+        return "a second certificate for the key";
+    }
+    for (size_t i = 0; !ends && i < n; i++) {
+        const int error = i == nth ? X509_V_ERR_UNSPECIFIED : X509_check_issued(cert, certs[i]);
+
+        if (error == X509_V_OK || error == X509_V_ERR_KEYUSAGE_NO_CERTSIGN) {
+            return NULL;
+        }
+    }
+    return ends || X509_check_ca(cert) == 0 ||
+                   X509_NAME_cmp(X509_get_subject_name(cert), X509_get_subject_name(certs[0])) == 0
+               ? "a certificate that is not part of the chain"
+               : NULL;
+}
+
+enum kl_status kl_chain_check_rest(const struct kl_x509_chain *chain, struct kl_flaw *flaw)
+{
+    X509 *certs[KL_CHAIN_MAX] = {NULL};
+    enum kl_status st = KL_OK;
+
+    for (size_t i = 0; i < chain->n; i++) {
+        certs[i] = parse(&chain->der[i]);
+        st = certs[i] == NULL ? KL_NO_MEMORY : st;
+    }
+    for (size_t i = 1; st == KL_OK && i < chain->n; i++) {
+        const char *why = why_left_over(certs, chain->n, i);
+        char subject[56], date[KL_DATETIME_LEN] = "";
+
+        if (why != NULL) {
+            (void)kl_subject_print(X509_get_subject_name(certs[i]), KL_SUBJECT_RFC_4514, subject,
+                                   sizeof subject);
+            (void)!kl_datetime_format(kl_seconds_of(X509_get0_notAfter(certs[i])), date);
+            st = kl_flaw(flaw, KL_INVALID_ARGUMENT, KL_FIELD_REST,
+                         "the file holds %s (%s, valid until %.10s); keep only the certificate "
+                         "that you want, and its issuers",
+                         why, subject, date);
+        }
+    }
+    for (size_t i = 0; i < chain->n; i++) {
+        X509_free(certs[i]);
+    }
+    ERR_clear_error();
+    return st;
+}
+
 /* ---- with a private key ---- */
 
 /* Finds the password that verifies the MAC. PKCS#12 distinguishes an absent password from an empty
@@ -284,7 +381,7 @@ static bool opens(PKCS12 *p12, const char *password, const char **with)
 struct unpacking {
     const char *password; /* NULL and "" are different passwords in PKCS#12. */
     uint64_t left;        /* Remaining budget of key derivation rounds. */
-    EVP_PKEY *key;        /* The first private key in the file. */
+    EVP_PKEY *key;        /* The private key in the file. */
     bool shut;            /* A part could not be decrypted. */
     struct kl_x509_chain *chain;
     struct kl_flaw *flaw;
@@ -319,13 +416,25 @@ static enum kl_status did_not_open(struct unpacking *u)
     return refuse_algorithms(u->flaw);
 }
 
+static enum kl_status second_key(struct kl_flaw *flaw)
+{
+    return kl_flaw(flaw, KL_INVALID_ARGUMENT, KL_FIELD_REST,
+                   "the PKCS#12 file holds a second private key; export each entry of the key "
+                   "store to a file of its own");
+}
+
 static enum kl_status take_key(struct unpacking *u, const PKCS8_PRIV_KEY_INFO *info)
 {
     bool other = false;
+    EVP_PKEY *key = kl_pkcs8_key(info, &other);
 
-    if (u->key == NULL) {
-        u->key = kl_pkcs8_key(info, &other);
+    if (u->key != NULL) {
+        const bool same = key != NULL && EVP_PKEY_eq(u->key, key) == 1;
+
+        EVP_PKEY_free(key);
+        return same ? KL_OK : second_key(u->flaw);
     }
+    u->key = key;
     return u->key != NULL ? KL_OK
            : other        ? kl_other_type(u->flaw, "file")
                           : kl_flaw(u->flaw, KL_INVALID_ARGUMENT, "file",
@@ -338,16 +447,14 @@ static enum kl_status take_sealed_key(struct unpacking *u, const X509_SIG *seale
     PKCS8_PRIV_KEY_INFO *info;
     enum kl_status st;
 
-    if (u->key != NULL) {
-        return KL_OK; /* Skip further keys, which may have different passwords. */
-    }
     X509_SIG_get0(sealed, &algorithm, NULL);
     if (!kl_sealed_is_cheap(algorithm, &u->left)) {
         return refuse_rounds(u->flaw);
     }
     ERR_clear_error();
     info = PKCS8_decrypt(sealed, u->password, -1);
-    st = info == NULL ? did_not_open(u) : take_key(u, info);
+    /* A further key may have a password of its own. */
+    st = info != NULL ? take_key(u, info) : u->key != NULL ? second_key(u->flaw) : did_not_open(u);
     PKCS8_PRIV_KEY_INFO_free(info);
     return st;
 }
@@ -358,7 +465,7 @@ static enum kl_status take_certificate(struct unpacking *u, const PKCS12_SAFEBAG
     enum kl_status st;
 
     if (PKCS12_SAFEBAG_get_bag_nid(bag) != NID_x509Certificate) {
-        return KL_OK;
+        return left_over(u->flaw, "a certificate that is not X.509");
     }
     cert = PKCS12_SAFEBAG_get1_cert(bag);
     st = cert == NULL ? damaged(u->flaw) : add(u->chain, cert, u->flaw);
@@ -388,7 +495,11 @@ static enum kl_status take_bags(struct unpacking *u, const STACK_OF(PKCS12_SAFEB
         case NID_safeContentsBag:
             st = take_bags(u, PKCS12_SAFEBAG_get0_safes(bag), depth + 1);
             break;
-        default: /* Ignore revocation lists and other secrets. */
+        case NID_crlBag:
+            st = left_over(u->flaw, "a revocation list");
+            break;
+        default:
+            st = left_over(u->flaw, "a secret key or another entry");
             break;
         }
     }
@@ -471,10 +582,9 @@ static enum kl_status read_pkcs12(PKCS12 *p12, const char *password, struct kl_p
 static enum kl_status read_both(struct kl_bytes file, const char *password, struct kl_pkey **key,
                                 struct kl_x509_chain *chain, struct kl_flaw *flaw)
 {
-    uint32_t operations;
-    enum kl_status st = kl_pkey_read(file, password, key, &operations, flaw);
+    enum kl_status st = kl_pkey_read_among(file, password, key, flaw);
     const bool jwk = strcmp(flaw->field, "key") != 0 && strcmp(flaw->field, "password") != 0 &&
-                     strcmp(flaw->field, "curve") != 0;
+                     strcmp(flaw->field, "curve") != 0 && strcmp(flaw->field, KL_FIELD_REST) != 0;
 
     if (st == KL_INVALID_ARGUMENT && (jwk || strcmp(flaw->limit, KL_NO_KEY) == 0)) {
         return kl_flaw(flaw, st, "file",
@@ -484,7 +594,7 @@ static enum kl_status read_both(struct kl_bytes file, const char *password, stru
     if (st != KL_OK && strcmp(flaw->field, "key") == 0) {
         (void)snprintf(flaw->field, sizeof flaw->field, "file");
     }
-    return st == KL_OK ? kl_chain_read(file, chain, flaw) : st;
+    return st == KL_OK ? read_chain(file, true, chain, flaw) : st;
 }
 
 enum kl_status kl_certificate_read(struct kl_bytes file, const char *password, struct kl_pkey **key,
@@ -509,11 +619,11 @@ enum kl_status kl_certificate_read(struct kl_bytes file, const char *password, s
     /* OpenSSL misreads EC keys while the error from this attempt is still queued. */
     ERR_clear_error();
     *pkcs12 = p12 != NULL;
-    st = p12 != NULL ? read_pkcs12(p12, password, &found, chain, flaw)
-                     : read_both(file, password, &found, chain, flaw);
-    if (st == KL_OK) {
-        st = kl_chain_order(chain, kl_pkey_public(found), flaw);
-    }
+    st = p12 == NULL               ? read_both(file, password, &found, chain, flaw)
+         : kl_der_ends_at(file, p) ? read_pkcs12(p12, password, &found, chain, flaw)
+                                   : left_over(flaw, "other data after its PKCS#12 part");
+    st = st == KL_OK ? kl_chain_order(chain, kl_pkey_public(found), flaw) : st;
+    st = st == KL_OK ? kl_chain_check_rest(chain, flaw) : st;
     PKCS12_free(p12);
     ERR_clear_error();
     kl_private_leave();

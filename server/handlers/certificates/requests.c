@@ -676,6 +676,7 @@ static enum kl_status read_chain(struct kl_call *call, const struct kl_item *ite
     }
     chain->preserve = value->certificate->preserve_order;
     st = st == KL_OK ? kl_chain_order(chain, value->key, &flaw) : st;
+    st = st == KL_OK ? kl_chain_check_rest(chain, &flaw) : st;
     st = st == KL_OK && value->certificate->authority
              ? kl_issuance_check_ca(chain, call->calendar_ms / 1000, &flaw)
              : st;
