@@ -49,6 +49,7 @@ struct kl_agent_file {
     struct kl_bytes content;     /* valid during one update */
     /* Why the certificate in `content` is not valid now, or NULL; valid during one update. */
     const char *untimely;
+    const char *chain_untimely; /* The same for its whole chain. */
 };
 
 /* What to do after a change: run a command, send a signal, or nothing. */
