@@ -17,7 +17,12 @@
 #include <openssl/x509v3.h>
 #include <string.h>
 
-enum { INSTALLED_MAX = 1 << 18 };
+enum {
+    INSTALLED_MAX = 1 << 18,
+    /* The certificates above the direct issuer may be expired cross-signatures, which some clients
+     * do not need. They cause a note, but do not keep a file from being replaced. */
+    NEEDED_ISSUERS = 1,
+};
 
 /* ---------------------------------------------------------------- reading */
 
@@ -157,29 +162,42 @@ static const char *date_of(struct kl_cli *cli, const ASN1_TIME *when)
                : "an unknown time";
 }
 
-/* Returns a message if the leaf, or every copy of its issuer, is not valid now; otherwise NULL.
- * The certificates above those may be expired cross-signatures, which clients do not need. */
-static const char *untimely(struct kl_cli *cli, const struct parts *parts)
+/* Returns the position of a certificate's issuer, preferring a copy that is valid now. Returns 0 at
+ * the end of the chain. */
+static int issuer_of(const struct parts *parts, int subject)
 {
-    const X509 *leaf = sk_X509_value(parts->chain, 0);
-    const X509 *x = leaf;
+    int found = 0;
 
-    for (int i = 1; is_current(leaf) && i < sk_X509_num(parts->chain); i++) {
-        if (has_issued(parts, i, 0)) {
-            x = sk_X509_value(parts->chain, i);
-            if (is_current(x)) {
-                break;
-            }
+    for (int i = 1; i < sk_X509_num(parts->chain); i++) {
+        if (has_issued(parts, i, subject) &&
+            (found == 0 || !is_current(sk_X509_value(parts->chain, found)))) {
+            found = i;
         }
     }
-    return is_current(x) ? NULL
-                         : kl_cli_format(cli, "%s %s (it is valid from %s to %s)",
-                                         x == leaf ? "the certificate" : "the certificate's issuer",
-                                         X509_cmp_current_time(X509_get0_notBefore(x)) < 0
-                                             ? "has expired"
-                                             : "is not valid yet",
-                                         date_of(cli, X509_get0_notBefore(x)),
-                                         date_of(cli, X509_get0_notAfter(x)));
+    return X509_self_signed(sk_X509_value(parts->chain, subject), 0) == 1 ? 0 : found;
+}
+
+/* Returns a message if the leaf, or one of the first `issuers` certificates above it, is not valid
+ * now; otherwise NULL. */
+static const char *untimely(struct kl_cli *cli, const struct parts *parts, int issuers)
+{
+    static const char *const names[] = {"the certificate", "the certificate's issuer",
+                                        "a higher CA in the certificate's chain"};
+    int at = 0;
+
+    for (int depth = 0; depth == 0 || (at != 0 && depth <= issuers); depth++) {
+        const X509 *x = sk_X509_value(parts->chain, at);
+
+        if (!is_current(x)) {
+            return kl_cli_format(
+                cli, "%s %s (it is valid from %s to %s)", names[depth < 2 ? depth : 2],
+                X509_cmp_current_time(X509_get0_notBefore(x)) < 0 ? "has expired"
+                                                                  : "is not valid yet",
+                date_of(cli, X509_get0_notBefore(x)), date_of(cli, X509_get0_notAfter(x)));
+        }
+        at = issuer_of(parts, at);
+    }
+    return NULL;
 }
 
 /* Returns true if writing the file would replace a certificate that is valid, or a key whose
@@ -199,7 +217,7 @@ static bool replaces_working(struct kl_cli *cli, const struct kl_agent_group *gr
         return (kl_agent_sources_of(group, file) & ~(1U << KL_AGENT_KEY)) == 0;
     }
     parts = parts_of(cli, found.content);
-    works = put_in_order(&parts) && untimely(cli, &parts) == NULL;
+    works = put_in_order(&parts) && untimely(cli, &parts, NEEDED_ISSUERS) == NULL;
     parts_done(&parts);
     return works;
 }
@@ -216,9 +234,10 @@ int kl_agent_check_dates(struct kl_cli *cli, const struct kl_agent_group *group)
         }
     }
     for (const struct kl_agent_file *file = group->files; file != NULL; file = file->next) {
-        if (file->untimely != NULL) {
-            (void)kl_cli_complain(cli, KL_CLI_OK, "%s: %s: %s, so clients will refuse it",
-                                  file->path, file->items.at->name, file->untimely);
+        if (file->chain_untimely != NULL) {
+            (void)kl_cli_complain(cli, KL_CLI_OK, "%s: %s: %s, so clients %s refuse it", file->path,
+                                  file->items.at->name, file->chain_untimely,
+                                  file->untimely != NULL ? "will" : "may");
         }
     }
     return KL_CLI_OK;
@@ -318,7 +337,8 @@ const char *kl_agent_certificate_render(struct kl_cli *cli, struct kl_agent_file
                             : kl_bytes_of(kl_cli_copy_text(cli, (const char *)parts.pkcs12.ptr,
                                                            parts.pkcs12.len),
                                           parts.pkcs12.len);
-        file->untimely = has_leaf ? untimely(cli, &parts) : NULL;
+        file->untimely = has_leaf ? untimely(cli, &parts, NEEDED_ISSUERS) : NULL;
+        file->chain_untimely = has_leaf ? untimely(cli, &parts, KL_CHAIN_MAX) : NULL;
     }
     parts_done(&parts);
     return wrong;
@@ -341,6 +361,16 @@ bool kl_cli_is_ca(struct kl_bytes der)
     X509_free(x);
     ERR_clear_error();
     return ca;
+}
+
+bool kl_cli_is_self_issued(struct kl_bytes der)
+{
+    X509 *x = der.len == 0 ? NULL : d2i_X509(NULL, &der.ptr, (long)der.len);
+    const bool self = x != NULL && (X509_get_extension_flags(x) & EXFLAG_SI) != 0;
+
+    X509_free(x);
+    ERR_clear_error();
+    return self;
 }
 
 uint64_t kl_cli_crl_expiry_s(struct kl_bytes der)

@@ -269,6 +269,13 @@ def test_an_unusable_certificate_replaces_no_working_one():
         for entries in [key | chain], [key], [key, chain | {"command": ["true"]}]:
             assert message in once(7, *entries) and pair() == working, (version, entries)
 
+    # Some clients do not need the top of a chain, so its end causes only a note.
+    dated("middle", -1, 10, "lapsed")
+    dated("dated", -1, 10, "middle")
+    put("dated", text("dated.key") + text("dated.crt") + text("middle.crt") + text("lapsed.crt"))
+    assert "a higher CA in the certificate's chain has expired" in once(0, key | chain) and pair() != working
+    working = pair()
+
     # A key waits for its chain, even if each has its own entry.
     store_dated(-1, 10)
     once(8, key, chain | {"chain": "missing/dated.crt"})
