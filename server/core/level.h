@@ -55,7 +55,8 @@
  *          key_fingerprint of ObjectSet, same_key_events of ItemsChange and audit of Command;
  *          fields controls_addresses and generation of trusted issuers; field if_updated_ms of
  *          ObjectSet; backups that carry their key; archives under a value key; archiver items;
- *          ObjectActed postpones an action by at most a day; gaps among the versions of root keys
+ *          ObjectActed postpones an action by at most a day; gaps among the versions of root keys;
+ *          fields chain_end_s, by which a certificate's events and notifications follow its chain
  *
  * A level 1 release refuses an unknown command and continues, so its log must never contain one.
  * From level 2 on, an unknown command stops the node. The entry that raises a log to level 2 also

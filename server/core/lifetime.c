@@ -307,8 +307,13 @@ uint64_t kl_lifetime_due(const Kluis__Store__ObjectRecord *object,
     *action = KL_LIFETIME_NONE;
     for (size_t i = 0; policy != NULL && i < policy->n_actions; i++) {
         const enum kl_lifetime_action wanted = action_of(object, policy->actions[i]);
-        uint64_t due = due_of(policy->actions[i], &dated, day_ms);
+        uint64_t due;
 
+        /* A notification is a report. A certificate that kluis signs ends with its chain anyway,
+         * and an imported one must not be replaced early. */
+        dated.expires_s =
+            wanted == KL_LIFETIME_NOTIFY ? kl_version_end_s(object, current) : current->expires_s;
+        due = due_of(policy->actions[i], &dated, day_ms);
         if (wanted == KL_LIFETIME_RENEW && due != UINT64_MAX) {
             due =
                 object->misdated ? dated.created_ms : not_at_once(policy->actions[i], &dated, due);

@@ -54,4 +54,12 @@ static inline uint64_t kl_version_dated_ms(const Kluis__Store__ObjectRecord *obj
     return object->dated_ms != 0 ? object->dated_ms : current->created_ms;
 }
 
+/* Returns the expiry of the object's current version for reports, in Unix seconds. That of a
+ * certificate is the earliest end in its chain. */
+static inline uint64_t kl_version_end_s(const Kluis__Store__ObjectRecord *object,
+                                        const Kluis__Store__Attributes *current)
+{
+    return object->chain_end_s != 0 ? object->chain_end_s : current->expires_s;
+}
+
 #endif

@@ -14,7 +14,7 @@ kluis_library(kl_handlers
   certificates/certificates.c certificates/issuers.c certificates/pending.c certificates/policy.c
   certificates/requests.c
   certificates/crl.c certificates/crl_inherit.c certificates/crl_item.c certificates/revoke.c
-  certificates/copies.c certificates/restored_keys.c certificates/same_key.c
+  certificates/chain_end.c certificates/copies.c certificates/restored_keys.c certificates/same_key.c
   cluster/clock.c cluster/cluster.c cluster/digest.c cluster/discovery.c cluster/health.c cluster/members.c
   cluster/archive_status.c cluster/check.c cluster/check_node.c cluster/findings.c cluster/relay.c cluster/reseal_checks.c cluster/sites.c
   cluster/lost_region.c cluster/regions.c cluster/rewrap.c cluster/seal.c cluster/upgrade.c

@@ -7,9 +7,11 @@ import os
 import shutil
 import sys
 import time
+from pathlib import Path
 
 from releases import LAST, Release, install_at_once, upgrade
 from archived_nodes import Archived, stamp
+from signing import sign
 from three_nodes import STEADY_LEADER, Cluster, until
 
 
@@ -49,10 +51,26 @@ def check_audit_logs(c, recorded):
         c.kluis(f"audit verify --key-file {log}.key {log}")
 
 
+def store_certificate(c):
+    """The issuer of this certificate ends first. Its file has a stray certificate, which is now refused."""
+    leaf = "basicConstraints = CA:FALSE\n"
+    pem = sign("root", "root", days=(-400, 5)) + sign("www", "root", leaf) + sign("stray", "root", leaf)
+    Path("www.pem").write_text(pem + Path("www.key").read_text())
+    c.kluis("certificate import --vault-name team --name www --file www.pem")
+
+
+def check_certificate(c, upgraded):
+    assert [row["name"] for row in c.kluis("expiring --vault-name team")] == ["www"]
+    assert c.kluis("secret show --vault-name team --name www")["value"].count("BEGIN CERTIFICATE") == 3
+    if upgraded:
+        until("the event", lambda: any("NearExpiry" in event["type"] for event in c.kluis("events --vault-name team")))
+
+
 def check_archive(c, old_moment):
     """The new archiver takes over, and the level rises. The copy has only files of the earlier release."""
     c.start_archiver()
     assert upgrade(c).returncode == 0
+    check_certificate(c, True)
     c.set_value("third")
     c.check_digests()
     assert [row["state"] for row in c.rows()] == ["restorable"], c.rows()
@@ -80,6 +98,7 @@ def main():
         c.create()
         c.create_archiver()
         c.kluis("vault create --name team")
+        store_certificate(c)
         c.start_archiver()
         c.purge("before")
         old_moment = c.set_value("first")
@@ -94,6 +113,7 @@ def main():
         kluisd, c.kluis_path = PROGRAMS
         install_at_once(c, kluisd)
         check_audit_logs(c, recorded)
+        check_certificate(c, False)
         check_archive(c, old_moment)
         check_backup_folder(os.getcwd())
 

@@ -24,7 +24,8 @@ struct report {
     bool answered;             /* At least one list of objects or principals was read. */
     uint32_t timeout_ms;       /* The timeout of the next call; 0 is the default. */
     size_t vaults;
-    const char *vault; /* The vault that is being read, or NULL. */
+    size_t unread_chains; /* The number of certificates whose chain the node did not read. */
+    const char *vault;    /* The vault that is being read, or NULL. */
     /* The certificates of the vault are unknown, so their secrets and keys stand in for them. */
     bool with_managed;
     const char *current_ca; /* The current version of the CA whose versions are being read. */
@@ -63,6 +64,10 @@ static void add_version(struct report *r, struct entry e, const Kluis__V1__Attri
     if (attributes != NULL) {
         e.expires_s = attributes->expires_s;
         e.enabled = attributes->enabled;
+        if (attributes->chain_end_s != 0 && attributes->chain_end_s < e.expires_s) {
+            e.expires_s = attributes->chain_end_s;
+            e.note = "an issuer in its chain ends first";
+        }
         add(r, e);
     }
 }
@@ -194,6 +199,8 @@ static const char *add_certificates(struct report *r, const void *page)
 
         add_version(r, (struct entry){ca ? "ca" : "certificate", c->name, .id = c->version},
                     c->attributes);
+        r->unread_chains += c->attributes != NULL && c->attributes->chain_end_s == 0 &&
+                            !kl_cli_is_self_issued(kl_pb_view(c->der));
         if (ca) {
             read_older_cas(r, c);
             read_crl(r, c);
@@ -390,6 +397,15 @@ int kl_cli_expiring(struct kl_cli *cli)
         read_ca_file(&r);
     }
     kl_cli_progress_end(r.progress);
+    if (r.unread_chains != 0) {
+        kl_cli_append(
+            r.gaps,
+            kl_cli_text(kl_cli_format(
+                cli,
+                "could not check the issuers of %zu certificate%s, because a node is sealed or "
+                "runs an earlier release; unseal or upgrade it",
+                r.unread_chains, r.unread_chains == 1 ? "" : "s")));
+    }
     kl_cli_found_sort(&r.found);
     rows = kl_cli_found_take(&r.found);
     code = r.answered ? print_report(&r, rows, &walk) : KL_CLI_OK;

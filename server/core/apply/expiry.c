@@ -65,14 +65,17 @@ static uint64_t halfway_ms(uint32_t kind, const Kluis__Store__ObjectRecord *obje
                            const Kluis__Store__Attributes *current)
 {
     const uint64_t created_ms = kl_version_dated_ms(object, current);
-    const uint64_t until_ms = current->expires_s * 1000;
+    const uint64_t until_ms = kl_version_end_s(object, current) * 1000;
     /* An imported certificate may have been in use for a long time. */
     const uint64_t from_ms = kind == KL_KIND_CERTIFICATE && current->not_before_s != 0 &&
                                      current->not_before_s < created_ms / 1000
                                  ? current->not_before_s * 1000
                                  : created_ms;
 
-    return from_ms < until_ms ? from_ms + (until_ms - from_ms) / 2 : 0;
+    /* An issuer that ends before its certificate has been in use for a long time. */
+    return from_ms < until_ms && until_ms >= current->expires_s * 1000
+               ? from_ms + (until_ms - from_ms) / 2
+               : 0;
 }
 
 static bool notice_is_done(const Kluis__Store__ObjectRecord *object)
@@ -95,8 +98,8 @@ enum kl_status kl_expiry_schedule(struct kl_txn *txn, const Kluis__Store__VaultR
                                   const Kluis__Store__Attributes *current, bool *changed)
 {
     /* Treat an expiry time that is too large to convert to milliseconds as no expiry. */
-    const uint64_t expires_s =
-        current == NULL || current->expires_s > UINT64_MAX / 2000 ? 0 : current->expires_s;
+    const uint64_t end_s = current == NULL ? 0 : kl_version_end_s(object, current);
+    const uint64_t expires_s = end_s > UINT64_MAX / 2000 ? 0 : end_s;
     uint64_t due_ms = 0;
     uint64_t day_ms = 0;
     enum kl_status st;
@@ -168,6 +171,8 @@ static enum kl_status emit_expiry(struct kl_txn *txn, const Kluis__Store__DueRec
         return st;
     }
     expired = due_ms >= object->expiry_s * 1000;
+    /* The event names the time that it is about. The version is not stored again. */
+    current->meta->attributes->expires_s = kl_version_end_s(object, current->meta->attributes);
     kl_event_note(txn, expired ? KL_EVENT_EXPIRED : KL_EVENT_NEAR_EXPIRY, vault_id, item->kind,
                   kl_object_name_of(object, item->name), current->meta);
     vault.vault_id = item->vault_id;

@@ -348,6 +348,7 @@ enum kl_status kl_apply_object_set(struct kl_txn *txn, const Kluis__Log__Command
     op->version->meta->attributes->updated_ms = txn->time_ms;
     object->dated_ms = kl_txn_calendar_ms(txn) == txn->time_ms ? 0 : kl_txn_calendar_ms(txn);
     object->misdated = false;
+    object->chain_end_s = op->chain_end_s;
     st = set_policies(txn, op, &t, object);
     if (st != KL_OK) {
         return st;

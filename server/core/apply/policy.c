@@ -143,6 +143,34 @@ static enum kl_status next_action_ms(struct kl_txn *txn, uint64_t again_ms, uint
     return st;
 }
 
+/* Stores the end of a certificate's chain, and brings its events forward to that time. */
+static enum kl_status store_chain_end(struct kl_txn *txn, const Kluis__Log__ObjectActed *op,
+                                      struct kl_outcome *out)
+{
+    Kluis__Store__VersionRecord *current = NULL;
+    struct kl_target t;
+    enum kl_status st = kl_find_target(txn, op->kind, op->vault, op->name, &t, out);
+
+    if (st != KL_OK || out->status != KL_OK || t.object == NULL || t.object->certificate == NULL ||
+        t.object->deleted_ms != 0 || t.object->chain_end_s != 0 || !kl_is_id(op->chain_version) ||
+        !kl_pb_eq(t.object->current_version, op->chain_version)) {
+        return st;
+    }
+    st = kl_version_load(txn, t.object->object_id, op->chain_version, &current);
+    if (st != KL_OK) {
+        return st == KL_NOT_FOUND ? kl_refuse(out, KL_CORRUPT, NULL) : st;
+    }
+    t.object->chain_end_s = op->chain_end_s;
+    if (t.object->expiry_s != 0 && t.object->expiry_ms == 0) {
+        t.object->expiry_s = op->chain_end_s; /* The expired event was sent, and is not repeated. */
+    } else if (op->chain_end_s < current->meta->attributes->expires_s) {
+        st = kl_object_schedule(txn, t.vault, op->kind, op->name, t.object,
+                                current->meta->attributes, 0);
+    }
+    kl_object_store(txn, kl_pb_bytes(t.vault->vault_id), op->kind, op->name, t.object);
+    return st;
+}
+
 /* Records the outcome of a lifetime action. It accepts a deleted vault, whose actions are postponed
  * instead of run. */
 enum kl_status kl_apply_object_acted(struct kl_txn *txn, const Kluis__Log__Command *cmd,
@@ -156,6 +184,9 @@ enum kl_status kl_apply_object_acted(struct kl_txn *txn, const Kluis__Log__Comma
     uint64_t again_ms = 0;
     enum kl_status st;
 
+    if (op->chain_end_s != 0) {
+        return store_chain_end(txn, op, out);
+    }
     if (!kl_check_kind(op->kind) || !kl_is_id(op->vault_id) ||
         kl_vault_name_check(op->vault, NULL) != KL_OK ||
         kl_object_name_check(op->name, NULL) != KL_OK) {

@@ -221,7 +221,7 @@ static enum kl_status put_object(struct kl_vault_writer *w, const char *name,
     content.object_id = content.wrapped_key = none;
     content.request_deleted = none; /* The format has no state of completed requests. */
     /* Each Raft log tracks expiry events itself, so these fields are not copied. */
-    content.expiry_ms = content.expiry_s = 0;
+    content.expiry_ms = content.expiry_s = content.chain_end_s = 0;
     /* The format of backups has no corrections for this cluster's time. */
     content.allowance = NULL;
     content.dated_ms = 0;

@@ -39,19 +39,27 @@ static enum kl_status chain_add(struct kl_x509_chain *chain, struct kl_bytes der
     return kl_buf_put(&chain->der[chain->n++], der.ptr, der.len);
 }
 
-/* Reads the chain of a version from its decrypted payload, which may keep it in any order. */
-static enum kl_status read_chain(const Kluis__Store__VersionMeta *meta, struct kl_bytes payload,
-                                 struct kl_x509_chain *chain)
+enum kl_status kl_certificate_chain(const Kluis__Store__VersionMeta *meta, struct kl_bytes payload,
+                                    struct kl_x509_chain *chain)
 {
     Kluis__Item__CertificatePayload *p =
         kluis__item__certificate_payload__unpack(&kl_private_allocator, payload.len, payload.ptr);
-    struct kl_flaw flaw = {.field = ""};
     enum kl_status st = p == NULL ? KL_CORRUPT : chain_add(chain, kl_pb_view(meta->certificate));
 
     for (size_t i = 0; st == KL_OK && i < p->n_chain; i++) {
         st = chain_add(chain, kl_pb_view(p->chain[i]));
     }
     protobuf_c_message_free_unpacked((ProtobufCMessage *)p, &kl_private_allocator);
+    return st;
+}
+
+/* Reads the chain of a version from its decrypted payload, which may keep it in any order. */
+static enum kl_status read_chain(const Kluis__Store__VersionMeta *meta, struct kl_bytes payload,
+                                 struct kl_x509_chain *chain)
+{
+    struct kl_flaw flaw = {.field = ""};
+    const enum kl_status st = kl_certificate_chain(meta, payload, chain);
+
     return st == KL_OK ? kl_chain_order(chain, meta->key, &flaw) : st;
 }
 

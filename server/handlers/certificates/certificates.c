@@ -295,14 +295,19 @@ enum kl_status kl_certificate_request_key(struct kl_call *call,
 
 /* ---- a new version ---- */
 
-enum kl_status kl_certificate_fill(struct kl_certificate_version *v, const struct kl_key_call *k,
+enum kl_status kl_certificate_fill(struct kl_call *call, struct kl_certificate_version *v,
                                    bool disabled, const char *content_type,
                                    struct kl_version_new *out)
 {
+    const struct kl_key_call *k = kl_key_call(call);
     const struct kl_bytes leaf = kl_buf_bytes(&v->chain.der[0]);
     struct kl_certificate_facts facts;
+    uint32_t level = KL_LEVEL_1;
     enum kl_status st = kl_certificate_facts(leaf, &facts);
 
+    st = st == KL_OK ? kl_call_level(call, &level) : st;
+    st =
+        st == KL_OK && level >= KL_LEVEL_20 ? kl_chain_end(call, &v->chain, &out->chain_end_s) : st;
     if (st != KL_OK) {
         return st;
     }
@@ -484,9 +489,9 @@ static enum kl_status make_signed(struct kl_call *call, void *arg,
     st = st == KL_OK ? choose_key(call, policy, vault, object, s, out) : st;
     st = st == KL_OK ? sign_version(call, policy, object, s) : st;
     st = st == KL_OK ? kl_certificate_pack(call, &s->version.chain, s->exportable, "policy") : st;
-    st = st == KL_OK ? kl_certificate_fill(&s->version, kl_key_call(call), s->disabled,
-                                           policy->content_type, out)
-                     : st;
+    st = st == KL_OK
+             ? kl_certificate_fill(call, &s->version, s->disabled, policy->content_type, out)
+             : st;
     st = st == KL_OK ? kl_certificate_limit_key(call, policy, object, &s->version) : st;
     if (st != KL_OK) {
         return st;
@@ -667,7 +672,7 @@ static enum kl_status make_imported(struct kl_call *call, void *arg,
     st = st == KL_OK
              ? kl_certificate_pack(call, &i->version.chain, i->requested->policy.exportable, "file")
              : st;
-    st = st == KL_OK ? kl_certificate_fill(&i->version, kl_key_call(call), req->disabled,
+    st = st == KL_OK ? kl_certificate_fill(call, &i->version, req->disabled,
                                            i->requested->policy.content_type, out)
                      : st;
     st = st == KL_OK ? kl_certificate_limit_key(call, &i->requested->policy, object, &i->version)

@@ -18,6 +18,11 @@ KL_MUST_USE enum kl_status kl_certificate_value(struct kl_arena *arena,
 KL_MUST_USE enum kl_status kl_certificate_key(struct kl_bytes payload, uint32_t type,
                                               struct kl_pkey **out);
 
+/* Adds the leaf of a version to an empty chain, followed by the other certificates as stored. */
+KL_MUST_USE enum kl_status kl_certificate_chain(const Kluis__Store__VersionMeta *meta,
+                                                struct kl_bytes payload,
+                                                struct kl_x509_chain *chain);
+
 /* Decrypts a version and loads its private key. */
 KL_MUST_USE enum kl_status kl_certificate_open_key(struct kl_call *call,
                                                    const Kluis__Store__VaultRecord *vault,
@@ -116,9 +121,9 @@ struct kl_certificate_version {
     struct kl_x509_chain chain;
 };
 /* Fills *out with a new version, using the leaf certificate of v->chain, its validity dates, and
- * the key and payload in `k`. */
-KL_MUST_USE enum kl_status kl_certificate_fill(struct kl_certificate_version *v,
-                                               const struct kl_key_call *k, bool disabled,
+ * the key and payload in the call's key state. */
+KL_MUST_USE enum kl_status kl_certificate_fill(struct kl_call *call,
+                                               struct kl_certificate_version *v, bool disabled,
                                                const char *content_type,
                                                struct kl_version_new *out);
 /* After kl_certificate_fill(): takes encrypt and decrypt from the key if the certificate's key
@@ -131,6 +136,20 @@ KL_MUST_USE enum kl_status kl_certificate_limit_key(struct kl_call *call,
                                                     struct kl_certificate_version *v);
 /* Plans a new version that kluis signs, according to the certificate's stored policy. */
 KL_MUST_USE enum kl_status kl_certificate_renew(struct kl_call *call, struct kl_plan *plan);
+
+/* ---- the end of a chain (chain_end.c) ---- */
+
+/* Finds the earliest end in an ordered chain, in Unix seconds. It is never 0. */
+KL_MUST_USE enum kl_status kl_chain_end(const struct kl_call *call,
+                                        const struct kl_x509_chain *chain, uint64_t *end_s);
+/* Decrypts the chain of a stored version, and finds its earliest end. */
+KL_MUST_USE enum kl_status kl_stored_chain_end(struct kl_call *call,
+                                               const Kluis__Store__VaultRecord *vault,
+                                               const Kluis__Store__ObjectRecord *object,
+                                               const Kluis__Store__VersionRecord *version,
+                                               uint64_t *end_s);
+/* Plans to store that end for the certificate of an ActRequest. */
+KL_MUST_USE enum kl_status kl_plan_chain_end(struct kl_call *call, struct kl_plan *plan);
 
 /* ---- requests (requests.c) ---- */
 

@@ -706,10 +706,9 @@ static enum kl_status make_merged(struct kl_call *call, void *arg,
     }
     st = kl_certificate_pack(call, &m->version.chain, value->certificate->exportable && !forbidden,
                              "files");
-    st = st == KL_OK
-             ? kl_certificate_fill(&m->version, kl_key_call(call), value->disabled || req->disabled,
-                                   value->certificate->content_type, out)
-             : st;
+    st = st == KL_OK ? kl_certificate_fill(call, &m->version, value->disabled || req->disabled,
+                                           value->certificate->content_type, out)
+                     : st;
     st = st == KL_OK ? kl_certificate_limit_key(call, value->certificate, object, &m->version) : st;
     if (st == KL_OK) {
         /* A request may have reused a key that was revoked later. */

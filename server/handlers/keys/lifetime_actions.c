@@ -170,6 +170,9 @@ enum kl_status kl_plan_internal_act(struct kl_call *call, struct kl_plan *plan)
         st =
             kl_call_field(call, KL_INVALID_ARGUMENT, "kind", "the kind must be key or certificate");
     }
+    if (st == KL_OK && req->read_chain) {
+        return kl_plan_chain_end(call, plan);
+    }
     st = st == KL_OK && is_ahead_of_group(call) ? KL_UNAVAILABLE : st;
     st = st == KL_OK ? kl_call_day(call, &day_ms) : st;
     st = st == KL_OK ? kl_crl_act(call, &failure, plan, &planned) : st;

@@ -162,6 +162,7 @@ struct kl_version_new {
     Kluis__Log__Guard__Item *signer_crls;
     uint64_t key_fingerprint;
     uint64_t if_updated_ms;
+    uint64_t chain_end_s;
     bool supersedes_item;
 };
 /* Gives a new version the tags of a request, which must have passed kl_field_tags(). */

@@ -1,7 +1,7 @@
 /* Handles the get and list methods for all object kinds. Each call reads from a single snapshot. */
 #include "server/handlers/objects/objects.h"
 
-#include "server/crypto/x509/certificate.h"
+#include "server/handlers/certificates/certificates.h"
 #include "server/handlers/objects/search.h"
 #include "server/handlers/scan_budget.h"
 
@@ -188,6 +188,19 @@ static Kluis__V1__Attributes *attributes_of(const ProtobufCMessage *message)
     return attributes;
 }
 
+/* Returns the end of a live certificate's chain, or 0 if it is unknown. A list does not fail for
+ * that, because it would hide all other objects. */
+static uint64_t chain_end_of(const struct page *p, const Kluis__Store__ObjectRecord *object,
+                             const Kluis__Store__VersionRecord *version)
+{
+    uint64_t end_s = object->chain_end_s;
+
+    return end_s == 0 && object->deleted_ms == 0 && version->meta->certificate.len != 0 &&
+                   kl_stored_chain_end(p->call, p->records.vault, object, version, &end_s) != KL_OK
+               ? 0
+               : end_s;
+}
+
 /* Adds an object with the attributes of its current version, if it matches the search. */
 static bool add_object(void *arg, const char *name, const Kluis__Store__ObjectRecord *object)
 {
@@ -210,6 +223,7 @@ static bool add_object(void *arg, const char *name, const Kluis__Store__ObjectRe
         p->st = kl_object_message(p->call, p->records.vault, name, version->meta, &listed, message);
         if (p->st == KL_OK) {
             attributes_of(*message)->first_created_ms = object->created_ms;
+            attributes_of(*message)->chain_end_s = chain_end_of(p, object, version);
         }
     }
     kl_arena_done(&scratch);

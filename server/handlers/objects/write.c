@@ -278,6 +278,7 @@ static enum kl_status propose_set(struct kl_call *call, const struct kl_version_
     op.signer_crls = made->signer_crls;
     op.key_fingerprint = made->key_fingerprint;
     op.if_updated_ms = made->if_updated_ms;
+    op.chain_end_s = made->chain_end_s;
     op.supersedes_item = made->supersedes_item;
     command.op_case = KLUIS__LOG__COMMAND__OP_OBJECT_SET;
     command.object_set = &op;

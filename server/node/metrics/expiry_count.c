@@ -17,6 +17,7 @@ enum {
     LIFETIME_PARTS = 6,
     /* An automatic renewal is late after a quarter of the time that its policy leaves for it. */
     RENEWAL_PARTS = 4,
+    UNREAD_COST = 16, /* A certificate that is passed to on_unread counts as this many records. */
     KIND_AT = 1 + KL_ID_LEN, /* The position of the kind in an object's store key. */
 };
 
@@ -29,6 +30,7 @@ struct step {
     enum kl_status st;
     const Kluis__Store__VaultRecord *vault; /* NULL in the metadata group. */
     const char *name;                       /* The object or principal that is being counted. */
+    const Kluis__Store__ObjectRecord *ca;   /* The CA whose versions are being counted. */
 };
 
 static uint64_t later(uint64_t a, uint64_t b)
@@ -79,14 +81,19 @@ static void count(struct step *s, enum kl_expiry_kind kind, uint64_t warn_ms, ui
 
 /* ---- objects ---- */
 
-/* Counts a version if it is enabled. renewal_ms is 0 unless kluis will replace it at that time. */
+/* Counts a version that ends at end_s, if it is enabled. renewal_ms is 0 unless kluis will replace
+ * it at that time. */
 static void count_version(struct step *s, enum kl_expiry_kind kind,
-                          const Kluis__Store__Attributes *a, uint64_t renewal_ms)
+                          const Kluis__Store__Attributes *a, uint64_t end_s, uint64_t renewal_ms)
 {
-    const uint64_t expires_ms = ms_of(a->expires_s);
+    const uint64_t expires_ms = ms_of(end_s);
     /* An imported version may have been in use for a long time. */
     const bool older = a->not_before_s != 0 && a->not_before_s < a->created_ms / 1000;
-    uint64_t warn_ms = warning_ms(s, older ? a->not_before_s * 1000 : a->created_ms, expires_ms);
+    /* The issuer that ends first is older than the version, whose age thus shortens no warning. */
+    const uint64_t from_ms = end_s < a->expires_s ? 0
+                             : older              ? a->not_before_s * 1000
+                                                  : a->created_ms;
+    uint64_t warn_ms = warning_ms(s, from_ms, expires_ms);
 
     if (renewal_ms != 0 && renewal_ms < expires_ms) {
         warn_ms = later(warn_ms, renewal_ms + (expires_ms - renewal_ms) / RENEWAL_PARTS);
@@ -111,9 +118,13 @@ static uint64_t renewal_ms(const struct step *s, const Kluis__Store__ObjectRecor
 static bool count_ca_version(void *arg, const Kluis__Store__VersionRecord *version)
 {
     struct step *s = arg;
+    const Kluis__Store__Attributes *a = version->meta->attributes;
+    /* An older version counts as a trust anchor, which needs no chain. */
+    const bool current =
+        kl_bytes_eq(kl_pb_view(version->meta->version_id), kl_pb_view(s->ca->current_version));
 
     s->left--;
-    count_version(s, KL_EXPIRY_CA, version->meta->attributes, 0);
+    count_version(s, KL_EXPIRY_CA, a, current ? kl_version_end_s(s->ca, a) : a->expires_s, 0);
     return true;
 }
 
@@ -152,6 +163,13 @@ static enum kl_status count_object(struct step *s, enum kl_expiry_kind kind,
     const Kluis__Store__Attributes *current;
     enum kl_status st;
 
+    if (object->certificate != NULL && live && object->chain_end_s == 0) {
+        s->pass->unread_chains = true;
+        if (s->pass->on_unread != NULL) {
+            s->left -= UNREAD_COST;
+            s->pass->on_unread(s->pass->arg, s->vault->name, s->name);
+        }
+    }
     /* Most objects need no read of a version. */
     if (object->managed || object->pending ||
         (!ca && (!live || object->expiry_s == 0 ||
@@ -165,9 +183,11 @@ static enum kl_status count_object(struct step *s, enum kl_expiry_kind kind,
     }
     current = version->meta->attributes;
     if (!ca) {
-        count_version(s, kind, current, renewal_ms(s, object, current));
+        count_version(s, kind, current, kl_version_end_s(object, current),
+                      renewal_ms(s, object, current));
         return KL_OK;
     }
+    s->ca = object;
     /* The lists of a deleted CA are still served, but no longer signed. */
     st = live || current->enabled ? count_crl(s) : KL_OK;
     /* Clients keep an older version of a CA in their trust stores until an operator replaces it. */

@@ -25,6 +25,9 @@ struct kl_expiry_counts {
     uint64_t expired[KL_EXPIRY_KINDS];
 };
 
+/* Receives a certificate whose ObjectRecord.chain_end_s is not set. The names are borrowed. */
+typedef void (*kl_unread_chain_fn)(void *arg, const char *vault, const char *name);
+
 /* The state of one pass. It starts zeroed. Times are Unix milliseconds. */
 struct kl_expiry_pass {
     bool done;
@@ -38,6 +41,10 @@ struct kl_expiry_pass {
     char after[KL_OBJECT_NAME_MAX + 1]; /* The last vault or principal that is fully counted. */
     struct kl_key next;                 /* The first object that the last step had to leave. */
     char within[KL_VAULT_NAME_MAX + 1]; /* The vault of that object. */
+    bool unread_chains; /* The chain of a certificate is unknown, so only its own dates counted. */
+    /* The caller may set these before a step, which then ends after a few such certificates. */
+    kl_unread_chain_fn on_unread;
+    void *arg;
 };
 
 /* Continues a pass over about `records` more records, which must be at least 2. Returns

@@ -4,8 +4,11 @@
 #include "common/alloc.h"
 #include "common/os/datetime.h"
 #include "server/core/core.h"
+#include "server/core/level.h"
 #include "server/node/metrics/expiry_count.h"
 #include "server/runtime/log.h"
+
+#include "rpc.pb-c.h"
 
 #include <pthread.h>
 #include <stdio.h>
@@ -16,6 +19,7 @@ enum {
     /* Each step is one short read, because an open read blocks the installation of a snapshot. */
     STEP_RECORDS = 250,
     ROUND_STEPS = 40, /* The steps for each replica in a round. */
+    BACKLOG = 8,      /* A step that asks for this many chains is probably followed by another. */
 };
 
 static const char *const kind_names[KL_EXPIRY_KINDS] = {
@@ -26,29 +30,66 @@ static const char *const kind_names[KL_EXPIRY_KINDS] = {
 struct replica {
     /* Only the task uses these members. */
     struct kl_expiry_pass pass;
-    uint64_t index;   /* The last log index that the start of the pass has seen. */
-    uint64_t step_ms; /* The time of the last step; 0 if a new pass must start. */
+    uint64_t index;       /* The last log index that the start of the pass has seen. */
+    uint64_t step_ms;     /* The time of the last step; 0 if a new pass must start. */
+    uint64_t asked_index; /* The last applied index when chains were last asked for. */
     uint64_t quiet_us[KL_EXPIRY_KINDS]; /* The kind is not logged before this monotonic time. */
     /* The task holds the lock to change these members. */
     bool known;
     struct kl_expiry_counts counts;
 };
 
+/* The requests of one round to read the chains in one group. */
+struct asking {
+    const struct kl_task_env *env;
+    uint16_t group;
+    unsigned n;
+};
+
 struct kl_expiry_scan {
     const struct kl_task_env *env;
     struct kl_task *task;
     bool test_cluster;
+    bool hurry; /* Many chains remain to be read, so the next round starts soon. */
     _Atomic uint64_t *total;
     pthread_mutex_t lock;
     struct replica replicas[KL_GROUPS_MAX]; /* Indexed by group id. */
 };
 
-/* Takes one step, unless the last pass is complete and still holds. */
-static enum kl_status step(struct replica *r, struct kl_group *group, uint64_t now_ms)
+/* The next pass finds a certificate again if its call has failed. */
+static void ignore_reply(void *, enum kl_status, struct kl_bytes)
+{
+}
+
+static void ask_for_chain(void *arg, const char *vault, const char *name)
+{
+    struct asking *a = arg;
+    Kluis__V1__ActRequest request = KLUIS__V1__ACT_REQUEST__INIT;
+    uint8_t packed[KL_VAULT_NAME_MAX + KL_OBJECT_NAME_MAX + 32];
+
+    request.vault = kl_pb_text(vault);
+    request.name = kl_pb_text(name);
+    request.group = a->group;
+    request.kind = KL_KIND_CERTIFICATE;
+    request.read_chain = true;
+    a->n++;
+    if (kluis__v1__act_request__get_packed_size(&request) <= sizeof packed) {
+        (void)a->env->call_leader(
+            a->env->ctx, a->group, KL_RPC(Internal, Act),
+            kl_bytes_of(packed, kluis__v1__act_request__pack(&request, packed)), ignore_reply,
+            NULL);
+    }
+}
+
+/* Takes one step, unless the last pass is complete and still holds. `asking` is NULL unless this
+ * node has the chains read. */
+static enum kl_status step(struct replica *r, struct kl_group *group, struct asking *asking,
+                           uint64_t now_ms)
 {
     const bool metadata = kl_group_id(group) == 0;
-    const bool due =
-        now_ms < r->step_ms || (r->pass.changes_ms != 0 && now_ms >= r->pass.changes_ms);
+    const bool due = now_ms < r->step_ms ||
+                     (r->pass.changes_ms != 0 && now_ms >= r->pass.changes_ms) ||
+                     (asking != NULL && r->pass.unread_chains);
     struct kl_read read;
     uint64_t index;
     enum kl_status st = kl_group_read_local(group, &read);
@@ -64,6 +105,8 @@ static enum kl_status step(struct replica *r, struct kl_group *group, uint64_t n
         r->index = index;
     }
     if (st == KL_OK && !r->pass.done) {
+        r->pass.on_unread = asking == NULL ? NULL : ask_for_chain;
+        r->pass.arg = asking;
         st = kl_expiry_pass_step(&r->pass, &read.view, metadata, now_ms, STEP_RECORDS);
         r->step_ms = st == KL_OK ? now_ms : 0;
     }
@@ -93,12 +136,25 @@ static enum kl_status scan_replica(struct kl_expiry_scan *s, uint16_t id, uint64
 {
     struct kl_group *group = kl_env_replica(s->env, id);
     struct replica *r = &s->replicas[id];
+    struct asking asking = {.env = s->env, .group = id};
+    struct kl_group_status status = {.ready = false};
     enum kl_status st = KL_OK;
     bool done = false;
+    bool asks;
 
-    for (unsigned i = 0; group != NULL && st == KL_OK && !done && i < ROUND_STEPS; i++) {
-        st = kl_task_continue(s->task) ? step(r, group, now_ms) : KL_CANCELLED;
+    if (group != NULL) {
+        kl_group_status(group, &status);
+    }
+    asks = status.ready && kl_env_level(s->env, id) >= KL_LEVEL_20;
+    for (unsigned i = 0; group != NULL && st == KL_OK && !done && asking.n == 0 && i < ROUND_STEPS;
+         i++) {
+        st = kl_task_continue(s->task) ? step(r, group, asks ? &asking : NULL, now_ms)
+                                       : KL_CANCELLED;
         done = st == KL_OK && r->pass.done;
+    }
+    if (asking.n != 0) {
+        s->hurry |= asking.n >= BACKLOG && status.applied_index != r->asked_index;
+        r->asked_index = status.applied_index;
     }
     (void)pthread_mutex_lock(&s->lock);
     if (done) {
@@ -121,6 +177,7 @@ static struct kl_round run_round(void *ctx)
     enum kl_status fault = KL_OK;
     uint64_t total = 0;
 
+    s->hurry = false;
     for (uint16_t id = 0; now_ms != 0 && id < KL_GROUPS_MAX; id++) {
         fault = kl_first_fault(fault, scan_replica(s, id, now_ms));
         for (size_t k = 0; k < KL_EXPIRY_KINDS; k++) {
@@ -128,7 +185,8 @@ static struct kl_round run_round(void *ctx)
         }
     }
     atomic_store(s->total, total);
-    return (struct kl_round){fault, now_ms == 0 || s->test_cluster ? SOON_US : PERIOD_US};
+    return (struct kl_round){fault,
+                             now_ms == 0 || s->test_cluster || s->hurry ? SOON_US : PERIOD_US};
 }
 
 static void expose_counts(struct kl_exposition *e, const struct kl_expiry_scan *s, bool expired)

@@ -2,6 +2,9 @@
  * The background task that warns about objects and credentials that expire. It counts a replica
  * again only after a write, or when a warning or an expiry is due, and a round reads a bounded
  * number of records. More data therefore delays the counts, but does not raise that bound.
+ *
+ * On a group's leader, the task also has the chains read whose end is not stored yet, because
+ * their certificates were restored or written below feature level 20.
  */
 #ifndef KL_NODE_METRICS_EXPIRY_SCAN_H
 #define KL_NODE_METRICS_EXPIRY_SCAN_H

@@ -10,6 +10,7 @@ from pathlib import Path
 from unittest import mock
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from signing import sign  # noqa: E402
 from three_nodes import NODES, Cluster, free_ports, run, until  # noqa: E402
 
 DAY_S = 86400
@@ -141,6 +142,38 @@ def check_clearing(c):
     c.await_counts("kluis_expired", secret=1)
 
 
+def check_chains(c):
+    """A certificate ends with its chain, also after a restore, which brings no record of that end."""
+    def expect(**counts):
+        c.await_counts("kluis_expired", secret=1, **counts)
+        if counts:
+            until("the event", lambda: [e for e in c.kluis("events --vault-name chains")[seen:] if "Expired" in e["type"]])
+            rows, _ = c.expiring("--vault-name chains", 0)
+            assert [(r["name"], r["expired"], r["note"]) for r in rows] == [
+                ("www", True, "an issuer in its chain ends first")], rows
+            assert c.vault("chains", 1).ask("GET", "/certificates/www")["attributes"]["exp"] > time.time() + 299 * DAY_S
+            assert c.kluis("secret show --vault-name chains --name www")["value"]
+
+    c.kluis("vault create --name chains")
+    root, old = sign("root", "root"), sign("issuing", "root", days=(-9, -2))
+    own = sign("www", "issuing", "basicConstraints = CA:FALSE\n", (-5, 300)) + Path("www.key").read_text()
+    Path("www.pem").write_text(own + old + root)
+    seen = 0
+    c.kluis("certificate import --vault-name chains --name www --file www.pem")
+    expect(certificate=1)
+    for verb in "backup --file www.blob", "delete", "purge":
+        c.kluis(f"certificate {verb} --vault-name chains --name www")
+    expect()
+    seen = len(c.kluis("events --vault-name chains"))
+    c.kluis("certificate restore --vault-name chains --file www.blob")
+    expect(certificate=1)
+    # A renewed copy of the issuer stands in for the expired one.
+    Path("www.pem").write_text(own + old + sign("issuing", "root") + root)
+    c.kluis("certificate import --vault-name chains --name www --file www.pem")
+    expect()
+    assert c.expiring("--vault-name chains", 0)[0] == []
+
+
 def check_long_shutdown(c):
     """Ten days later, the cluster time is behind. The counts follow the clocks, and a revocation
     list that was just signed causes no warning. Neither does the certificate, which is renewed."""
@@ -165,6 +198,7 @@ def main():
         check_gaps(c, check_report(c))
         check_warnings(c)
         check_clearing(c)
+        check_chains(c)
         for n in NODES:
             c.kill(n)
         assert c.expiring("--timeout 1", 6)[0] is None
