@@ -60,6 +60,10 @@ KLUIS_API enum kluis_status kluis_open_with(const struct kluis_open_options *opt
  * kluis_certificate_restore_ex() undo later withdrawals in a CA: its revocations, the DNS names of
  * its issuers, and the keys that it knows to be compromised. */
 #define KLUIS_CALL_WITH_ACCESS UINT64_C(4096)
+/* Keeps a certificate non-exportable, whatever the given policy says. Without a policy,
+ * kluis_certificate_import_ex() also keeps the stored issuer, lifetime actions, content type and
+ * reuse of the key. Nodes before release 0.20 ignore this flag. */
+#define KLUIS_CALL_KEEP_POLICY UINT64_C(8192)
 
 /*
  * The options of one call, which the functions below and the asynchronous key operations take as
@@ -128,7 +132,8 @@ kluis_certificate_list_ex(struct kluis_client *client, const char *vault, uint32
                           const char *token, const struct kluis_call_options *call,
                           uint32_t timeout_ms, struct kluis_certificate_list **out);
 
-/* Works like kluis_certificate_create_with(). Accepts KLUIS_CALL_CA, together with a policy. */
+/* Works like kluis_certificate_create_with(). Accepts KLUIS_CALL_KEEP_POLICY, and KLUIS_CALL_CA
+ * together with a policy. */
 KLUIS_API enum kluis_status kluis_certificate_create_ex(
     struct kluis_client *client, const char *vault, const char *name,
     const struct kluis_certificate_policy *policy, const struct kluis_policy_extras *more,
@@ -136,15 +141,17 @@ KLUIS_API enum kluis_status kluis_certificate_create_ex(
     uint32_t timeout_ms, struct kluis_certificate **certificate,
     struct kluis_certificate_request **request);
 
-/* Works like kluis_certificate_import_with(). Accepts KLUIS_CALL_CA, together with a policy, but
- * the flag has no effect: an imported certificate is never a CA that issuers can use. */
+/* Works like kluis_certificate_import_with(). Accepts KLUIS_CALL_KEEP_POLICY. It also accepts
+ * KLUIS_CALL_CA, together with a policy, but that flag has no effect: an imported certificate is
+ * never a CA that issuers can use. */
 KLUIS_API enum kluis_status kluis_certificate_import_ex(
     struct kluis_client *client, const char *vault, const char *name, const void *file,
     size_t file_len, const char *password, const struct kluis_certificate_policy *policy,
     const struct kluis_policy_extras *more, const struct kluis_certificate_options *options,
     const struct kluis_call_options *call, uint32_t timeout_ms, struct kluis_certificate **out);
 
-/* Works like kluis_certificate_set_policy_with(). Accepts KLUIS_CALL_CA. */
+/* Works like kluis_certificate_set_policy_with(). Accepts KLUIS_CALL_CA and
+ * KLUIS_CALL_KEEP_POLICY. */
 KLUIS_API enum kluis_status
 kluis_certificate_set_policy_ex(struct kluis_client *client, const char *vault, const char *name,
                                 const struct kluis_certificate_policy *policy,

@@ -15,7 +15,8 @@ enum { STRUCT_SIZE_MAX = 4096 }; /* A larger size is taken for an uninitialized 
 #define OPEN_FLAGS KLUIS_OPEN_USE_ENVIRONMENT
 #define CALL_FLAGS                                                                                 \
     (KLUIS_CALL_INCLUDE_PENDING | KLUIS_CALL_DELETE_COMPLETED | KLUIS_CALL_REPLACE_IP_RULES |      \
-     KLUIS_CALL_CA | KLUIS_CALL_REMOVE_IP_RULES | KLUIS_CALL_IF_MISSING | KLUIS_CALL_WITH_ACCESS)
+     KLUIS_CALL_CA | KLUIS_CALL_REMOVE_IP_RULES | KLUIS_CALL_IF_MISSING | KLUIS_CALL_WITH_ACCESS | \
+     KLUIS_CALL_KEEP_POLICY)
 
 static _Thread_local struct kluis_call_options next;    /* for this thread's next call */
 static _Thread_local struct kluis_call_options current; /* for the call in progress */

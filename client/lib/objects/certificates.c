@@ -280,6 +280,7 @@ static enum kl_status extras_of(const struct kluis_certificate_policy *policy,
     st = kl_tags_in(out->options->tags, out->options->tags_n, KL_TAGS_MAX, &out->tags);
     st = st == KL_OK && policy != NULL ? wish_of(policy, &out->wish) : st;
     out->wish.policy.ca = (flags & KLUIS_CALL_CA) != 0;
+    out->wish.policy.keep_not_exportable = (flags & KLUIS_CALL_KEEP_POLICY) != 0;
     return st == KL_OK && policy != NULL && more != NULL ? add_names(more, &out->wish.policy) : st;
 }
 
@@ -289,14 +290,14 @@ static void extras_done(struct extras *extras)
     kl_actions_done(&extras->wish.actions);
 }
 
-/* Begins a call whose only option is KLUIS_CALL_CA, which is sent as a part of the policy. */
+/* Begins a call whose options are sent as a part of the policy. */
 static enum kl_status begin_with_policy(const struct kluis_call_options *call,
                                         const struct kluis_certificate_policy *policy,
                                         struct kluis_call_options *out)
 {
-    const enum kl_status st = kl_begin_explicit(call, KLUIS_CALL_CA, out);
+    const enum kl_status st = kl_begin_explicit(call, KLUIS_CALL_CA | KLUIS_CALL_KEEP_POLICY, out);
 
-    if (st == KL_OK && out->flags != 0 && policy == NULL) {
+    if (st == KL_OK && (out->flags & KLUIS_CALL_CA) != 0 && policy == NULL) {
         kl_client_refuse("policy", "must not be NULL with KLUIS_CALL_CA");
         return KL_INVALID_ARGUMENT;
     }
@@ -414,6 +415,7 @@ static enum kluis_status import_certificate(
         message.vault = kl_pb_text(vault);
         message.name = kl_pb_text(name);
         message.file = kl_pb_bytes(file, file_len);
+        message.keep_policy = (call->flags & KLUIS_CALL_KEEP_POLICY) != 0;
         message.has_password = password != NULL;
         message.password = kl_pb_text_or_empty(password);
         message.policy = policy == NULL ? NULL : &extras.wish.policy;

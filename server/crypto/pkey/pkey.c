@@ -74,8 +74,10 @@ enum kl_status kl_curve_allowed(uint32_t curve, struct kl_flaw *flaw)
 
 enum kl_status kl_pkey_check(Kluis__Store__KeyPart *wanted, struct kl_flaw *flaw)
 {
-    if (wanted->type != KL_KEY_EC && wanted->curve != KL_CURVE_NONE) {
-        return kl_flaw(flaw, KL_INVALID_ARGUMENT, "curve", "an %s key has no curve; omit the curve",
+    if ((wanted->type == KL_KEY_RSA || wanted->type == KL_KEY_OCT) &&
+        wanted->curve != KL_CURVE_NONE) {
+        return kl_flaw(flaw, KL_INVALID_ARGUMENT, "curve",
+                       "an %s key has no curve; omit the curve, or set the key type to EC",
                        kl_key_type_name(wanted->type));
     }
     switch (wanted->type) {

@@ -250,6 +250,21 @@ static enum kl_status open_reused_key(struct kl_call *call, const Kluis__Store__
                : st;
 }
 
+enum kl_status kl_certificate_keep_protection(struct kl_call *call,
+                                              Kluis__Store__CertificatePolicy *policy)
+{
+    struct kl_object_records now;
+    bool exportable = true;
+    enum kl_status st = kl_certificate_read_current(call, &now);
+
+    if (st == KL_OK && now.object != NULL) {
+        st = open_version(call, now.vault, now.object, now.version, NULL, &exportable);
+        policy->exportable =
+            policy->exportable && exportable && now.object->certificate->exportable;
+    }
+    return st;
+}
+
 enum kl_status kl_certificate_check_reuse(struct kl_call *call,
                                           const Kluis__Store__VaultRecord *vault,
                                           const Kluis__Store__ObjectRecord *object,
@@ -629,6 +644,8 @@ enum kl_status kl_plan_certificate_create(struct kl_call *call, struct kl_plan *
 
 struct import {
     struct kl_requested_policy *requested;
+    bool preserve_order;
+    bool keeps_issuer; /* The policy has its internal issuer from the stored one. */
     struct kl_certificate_version version;
 };
 
@@ -688,13 +705,47 @@ static enum kl_status make_imported(struct kl_call *call, void *arg,
     return st;
 }
 
-/* Returns the policy for an import, with defaults filled in. The issuer defaults to "Unknown", so
+/* Takes from the stored policy what the imported certificate cannot describe. */
+static enum kl_status keep_policy(struct kl_call *call, struct import *i,
+                                  Kluis__V1__CertificatePolicy *out)
+{
+    const Kluis__V1__CertificatePolicy *stored;
+    struct kl_certificate_facts facts;
+    struct kl_object_records now;
+    enum kl_status st = kl_certificate_read_current(call, &now);
+
+    if (st != KL_OK || now.object == NULL) {
+        return st;
+    }
+    stored = kl_certificate_policy_message(call->arena, now.object);
+    st = stored == NULL ? KL_NO_MEMORY
+                        : kl_certificate_facts(kl_buf_bytes(&i->version.chain.der[0]), &facts);
+    if (st != KL_OK) {
+        return st;
+    }
+    /* A renewal must not replace the certificate of a CA with a self-signed one. */
+    if (facts.self_issued || !kl_certificate_is_self(now.object->certificate)) {
+        out->issuer = stored->issuer;
+    }
+    i->keeps_issuer = now.object->certificate->internal_issuer;
+    out->keep_not_exportable = true;
+    out->reuse_key = stored->reuse_key;
+    out->content_type = stored->content_type;
+    out->certificate_type = stored->certificate_type;
+    out->transparency = stored->transparency;
+    out->actions = stored->actions;
+    out->n_actions = stored->n_actions;
+    i->preserve_order = i->preserve_order || now.object->certificate->preserve_order;
+    return KL_OK;
+}
+
+/* Chooses the policy for an import, with defaults filled in. The issuer defaults to "Unknown", so
  * that an external CA signs the next version too. */
-static const Kluis__V1__CertificatePolicy *
-import_policy(const Kluis__V1__CertificateImportRequest *req, bool pkcs12,
-              Kluis__V1__CertificatePolicy *out)
+static enum kl_status import_policy(struct kl_call *call, struct import *i, bool pkcs12,
+                                    Kluis__V1__CertificatePolicy *out)
 {
     static const Kluis__V1__CertificatePolicy none = KLUIS__V1__CERTIFICATE_POLICY__INIT;
+    const Kluis__V1__CertificateImportRequest *req = (const void *)call->request;
 
     *out = req->policy == NULL ? none : *req->policy;
     if (out->issuer[0] == 0) {
@@ -703,7 +754,7 @@ import_policy(const Kluis__V1__CertificateImportRequest *req, bool pkcs12,
     if (out->content_type[0] == 0 && !pkcs12) {
         out->content_type = kl_pb_text(KL_PEM_TYPE);
     }
-    return out;
+    return req->policy == NULL && req->keep_policy ? keep_policy(call, i, out) : KL_OK;
 }
 
 enum kl_status kl_plan_certificate_import(struct kl_call *call, struct kl_plan *plan)
@@ -712,7 +763,7 @@ enum kl_status kl_plan_certificate_import(struct kl_call *call, struct kl_plan *
     const bool given = req->has_password || req->password[0] != 0;
     struct kl_requested_policy requested = {.policy = KLUIS__STORE__CERTIFICATE_POLICY__INIT};
     Kluis__V1__CertificatePolicy asked;
-    struct import i = {.requested = &requested};
+    struct import i = {.requested = &requested, .preserve_order = req->preserve_order};
     struct kl_flaw flaw = {.field = ""};
     struct kl_key_call *k = kl_key_call(call);
     bool pkcs12 = false;
@@ -731,14 +782,15 @@ enum kl_status kl_plan_certificate_import(struct kl_call *call, struct kl_plan *
     if (st != KL_OK) {
         return st;
     }
-    st = kl_field_certificate(call, import_policy(req, pkcs12, &asked), false, &requested);
+    st = import_policy(call, &i, pkcs12, &asked);
+    st = st == KL_OK ? kl_field_certificate(call, &asked, false, &requested) : st;
     if (st == KL_OK && requested.policy.authority) {
         st = kl_call_field(call, KL_NOT_ALLOWED, "name",
                            "the certificate is a CA, whose keys are created only inside kluis; "
                            "import under another name");
     }
     st = st == KL_OK ? kl_certificate_check_values(call, &requested.policy) : st;
-    requested.policy.preserve_order = i.version.chain.preserve = req->preserve_order;
+    requested.policy.preserve_order = i.version.chain.preserve = i.preserve_order;
     if (st == KL_OK) {
         st = kl_certificate_policy_complete(call->arena, kl_buf_bytes(&i.version.chain.der[0]),
                                             kl_pkey_public(k->key), level >= KL_LEVEL_12,
@@ -749,6 +801,12 @@ enum kl_status kl_plan_certificate_import(struct kl_call *call, struct kl_plan *
         st = kl_call_flaw(call, kl_certificate_check(&requested.policy, &flaw), &flaw);
     }
     st = st == KL_OK ? kl_issuer_check_policy(call, &requested.policy) : st;
+    if (i.keeps_issuer && (st == KL_FORBIDDEN || st == KL_INVALID_ARGUMENT)) {
+        st = kl_object_refuse(call, st, "policy",
+                              "the new version cannot keep its issuer (%.130s); import it with a "
+                              "policy that names another issuer",
+                              call->explanation);
+    }
     st = st == KL_OK ? kl_object_make(call, make_imported, &i, plan) : st;
     kl_chain_wipe(&i.version.chain);
     return st;

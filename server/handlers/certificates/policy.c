@@ -34,6 +34,24 @@ bool kl_certificate_is_signed_here(const Kluis__Store__CertificatePolicy *policy
 
 /* ---- from a request to a stored policy ---- */
 
+/* Checks the type first, because the other properties of the key depend on it. */
+static enum kl_status set_key(struct kl_call *call, const Kluis__V1__CertificatePolicy *asked,
+                              Kluis__Store__KeyPart *to)
+{
+    const char *name = asked->key_type[0] == 0 ? "RSA" : asked->key_type;
+    bool hsm = false;
+    const enum kl_key_type type = kl_key_type_of(name, &hsm);
+
+    if (type != KL_KEY_RSA && type != KL_KEY_EC) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "key_type",
+                             "the key type of a certificate must be RSA or EC");
+    }
+    return hsm ? kl_call_field(
+                     call, KL_INVALID_ARGUMENT, "key_type",
+                     "the key of a certificate cannot be an HSM key; use the key type RSA or EC")
+               : kl_field_key_type(call, name, asked->key_size, asked->curve, to);
+}
+
 static enum kl_status set_issuer(struct kl_call *call, const char *asked,
                                  Kluis__Store__CertificatePolicy *to)
 {
@@ -261,13 +279,10 @@ enum kl_status kl_field_certificate(struct kl_call *call, const Kluis__V1__Certi
     out->policy = (Kluis__Store__CertificatePolicy)KLUIS__STORE__CERTIFICATE_POLICY__INIT;
     out->policy.key = &out->key;
     copy_rest(asked, &out->policy);
-    st = kl_field_key_type(call, asked->key_type[0] == 0 ? "RSA" : asked->key_type, asked->key_size,
-                           asked->curve, &out->key);
-    if (st == KL_OK && out->key.hsm) {
-        st = kl_call_field(
-            call, KL_INVALID_ARGUMENT, "key_type",
-            "the key of a certificate cannot be an HSM key; use the key type RSA or EC");
-    }
+    st = set_key(call, asked, &out->key);
+    st = st == KL_OK && asked->keep_not_exportable
+             ? kl_certificate_keep_protection(call, &out->policy)
+             : st;
     st = st == KL_OK ? set_issuer(call, asked->issuer, &out->policy) : st;
     st = st == KL_OK ? set_type(call, asked->content_type, &out->policy) : st;
     st = st == KL_OK ? set_usage(call, asked, &out->policy) : st;
