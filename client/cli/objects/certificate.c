@@ -352,16 +352,16 @@ static json_t *completed_json(const struct kluis_certificate *certificate)
     return out;
 }
 
-/* Reports an error if a node of an earlier release stored the policy without its IP addresses or
+/* Reports a shortfall if a node of an earlier release stored the policy without its IP addresses or
  * URIs. */
-static int check_names_kept(struct kl_cli *cli, const struct kluis_policy_extras *given)
+static void check_names_kept(struct kl_cli *cli, const struct kluis_policy_extras *given)
 {
     struct kluis_certificate_policy *policy = NULL;
     enum kluis_status st;
     bool dropped;
 
     if (given->ip_addresses_n + given->uris_n == 0) {
-        return KL_CLI_OK;
+        return;
     }
     st = kluis_certificate_get_policy(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), 0,
                                       &policy);
@@ -373,12 +373,12 @@ static int check_names_kept(struct kl_cli *cli, const struct kluis_policy_extras
         dropped = stored->ip_addresses_n + stored->uris_n == 0;
     }
     kluis_certificate_policy_free(policy);
-    return !dropped ? KL_CLI_OK
-                    : kl_cli_complain(cli, KL_CLI_BAD_INPUT,
-                                      "--policy: the change was made without ipAddresses and uris, "
-                                      "because the cluster runs an "
-                                      "earlier release; upgrade every node, run kluis cluster "
-                                      "upgrade, then repeat the command");
+    if (dropped) {
+        kl_cli_fall_short(cli,
+                          "--policy: the change was made without ipAddresses and uris, because "
+                          "the cluster runs an earlier release; upgrade every node, run kluis "
+                          "cluster upgrade, then repeat the command");
+    }
 }
 
 int kl_cli_certificate_create(struct kl_cli *cli)
@@ -407,8 +407,10 @@ int kl_cli_certificate_create(struct kl_cli *cli)
     }
     st = kluis_certificate_create_ex(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), policy,
                                      &extras, &options, &call, 0, &certificate, &request);
-    code = st == KLUIS_OK ? check_names_kept(cli, &extras) : kl_cli_failed(cli, st);
-    if (code == KL_CLI_OK) {
+    if (st != KLUIS_OK) {
+        code = kl_cli_failed(cli, st);
+    } else {
+        check_names_kept(cli, &extras);
         code = kl_cli_print(cli,
                             certificate == NULL ? request_json(cli, request, policy)
                                                 : completed_json(certificate),
@@ -424,7 +426,7 @@ int kl_cli_certificate_import(struct kl_cli *cli)
     const struct kluis_certificate_options options = options_of(cli);
     struct kluis_certificate_policy *policy = NULL;
     struct kluis_policy_extras extras = {0};
-    struct kluis_call_options call = {.size = sizeof call};
+    struct kluis_call_options call = {.size = sizeof call, .flags = KLUIS_CALL_KEEP_POLICY};
     struct kluis_certificate *certificate = NULL;
     const char *password = NULL;
     struct kl_bytes pem;
@@ -447,10 +449,8 @@ int kl_cli_certificate_import(struct kl_cli *cli)
     st = kluis_certificate_import_ex(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli),
                                      pem.ptr, pem.len, password, policy, &extras, &options, &call,
                                      0, &certificate);
-    code = st == KLUIS_OK ? check_names_kept(cli, &extras) : KL_CLI_OK;
-    if (code != KL_CLI_OK) {
-        kluis_certificate_free(certificate);
-        return code;
+    if (st == KLUIS_OK) {
+        check_names_kept(cli, &extras);
     }
     return finish(cli, st, certificate);
 }
@@ -488,6 +488,40 @@ int kl_cli_certificate_show(struct kl_cli *cli)
     return finish(cli, st, certificate);
 }
 
+/* Replaces the policy, which cannot change preserveCertOrder. Returns an exit code. */
+static int set_policy(struct kl_cli *cli)
+{
+    const char *vault = kl_cli_vault_of(cli);
+    const char *name = kl_cli_name_of(cli);
+    struct kluis_certificate_policy *policy = NULL;
+    struct kluis_policy_extras extras = {0};
+    struct kluis_call_options call = {.size = sizeof call};
+    struct kluis_certificate *now = NULL;
+    enum kluis_status st = kluis_certificate_get(cli->client, vault, name, NULL, 0, &now);
+    /* A pending certificate is not found. The command reports any failure of its last read. */
+    const bool known = st == KLUIS_OK && now->policy != NULL;
+    const bool preserved = known && kluis_certificate_policy_extras(now->policy)->preserve_order;
+    int code;
+
+    kluis_certificate_free(now);
+    extras.preserve_order = preserved;
+    code = kl_cli_certificate_policy(cli, KL_OPT_POLICY, &policy, &extras, &call);
+    if (code != KL_CLI_OK) {
+        return code;
+    }
+    if (known && extras.preserve_order != preserved) {
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                               "--policy: preserveCertOrder changes only with certificate create "
+                               "or certificate import; remove it from the policy");
+    }
+    st = kluis_certificate_set_policy_ex(cli->client, vault, name, policy, &extras, &call, 0, NULL);
+    if (st != KLUIS_OK) {
+        return kl_cli_failed(cli, st);
+    }
+    check_names_kept(cli, &extras);
+    return KL_CLI_OK;
+}
+
 int kl_cli_certificate_set_attributes(struct kl_cli *cli)
 {
     const struct kl_cli_args *a = &cli->args;
@@ -500,25 +534,14 @@ int kl_cli_certificate_set_attributes(struct kl_cli *cli)
     };
     const char *vault = kl_cli_vault_of(cli);
     const char *name = kl_cli_name_of(cli);
-    struct kluis_certificate_policy *policy = NULL;
-    struct kluis_policy_extras extras = {0};
-    struct kluis_call_options call = {.size = sizeof call};
     struct kluis_certificate *certificate = NULL;
     enum kluis_status st = KLUIS_OK;
+    const int code = a->given[KL_OPT_POLICY] ? set_policy(cli) : KL_CLI_OK;
 
-    if (a->given[KL_OPT_POLICY]) {
-        int code = kl_cli_certificate_policy(cli, KL_OPT_POLICY, &policy, &extras, &call);
-
-        if (code == KL_CLI_OK) {
-            st = kluis_certificate_set_policy_ex(cli->client, vault, name, policy, &extras, &call,
-                                                 0, NULL);
-            code = st == KLUIS_OK ? check_names_kept(cli, &extras) : code;
-        }
-        if (code != KL_CLI_OK) {
-            return code;
-        }
+    if (code != KL_CLI_OK) {
+        return code;
     }
-    if (st == KLUIS_OK && (update.set_enabled || update.set_tags)) {
+    if (update.set_enabled || update.set_tags) {
         st = kluis_certificate_update(cli->client, vault, name, a->text[KL_OPT_VERSION], &update, 0,
                                       NULL);
     }
@@ -526,11 +549,6 @@ int kl_cli_certificate_set_attributes(struct kl_cli *cli)
         return kl_cli_failed(cli, st);
     }
     st = kluis_certificate_get(cli->client, vault, name, a->text[KL_OPT_VERSION], 0, &certificate);
-    if (st == KLUIS_OK && extras.preserve_order && certificate->policy != NULL &&
-        !kluis_certificate_policy_extras(certificate->policy)->preserve_order) {
-        kl_cli_warn(cli, "kluis: warning: preserveCertOrder is not changed; it applies only to "
-                         "certificate create and certificate import\n");
-    }
     return finish(cli, st, certificate);
 }
 

@@ -122,20 +122,20 @@ static int finish(struct kl_cli *cli, enum kluis_status st, struct kluis_key *ke
     return code;
 }
 
-/* Returns the key type from --kty, with "-HSM" appended for --protection hsm. The cluster validates
- * it. */
+/* Returns the key type with "-HSM" appended. The cluster validates it. */
+static const char *in_hsm(struct kl_cli *cli, const char *type)
+{
+    return strcasestr(type, "-HSM") != NULL ? type : kl_cli_format(cli, "%s-HSM", type);
+}
+
+/* Returns the key type from --kty and --protection. */
 static const char *type_of(struct kl_cli *cli)
 {
     const struct kl_cli_args *a = &cli->args;
     const char *type = a->text[KL_OPT_KTY] == NULL ? "RSA" : a->text[KL_OPT_KTY];
     const char *protection = a->text[KL_OPT_PROTECTION];
-    char whole[32];
 
-    if (protection == NULL || strcmp(protection, "hsm") != 0 || strstr(type, "-HSM") != NULL) {
-        return type;
-    }
-    (void)snprintf(whole, sizeof whole, "%s-HSM", type);
-    return kl_cli_strdup(cli, whole);
+    return protection == NULL || strcmp(protection, "hsm") != 0 ? type : in_hsm(cli, type);
 }
 
 static struct kluis_key_options options_of(struct kl_cli *cli)
@@ -156,13 +156,68 @@ static struct kluis_key_options options_of(struct kl_cli *cli)
     };
 }
 
+/* Gives a new version the operations of the current one, if those are restricted. */
+static void keep_operations(struct kl_cli *cli, const struct kluis_key *current,
+                            enum kl_key_type type, struct kluis_key_options *options)
+{
+    const char **names = kl_cli_alloc(cli, (current->operations_n + 1) * sizeof *names);
+    uint32_t operations = 0;
+
+    for (size_t i = 0; i < current->operations_n; i++) {
+        names[i] = kl_cli_strdup(cli, current->operations[i]);
+        operations |= kl_key_operation_of(names[i]);
+    }
+    if (options->operations_n == 0 && operations != kl_key_operations_of(type)) {
+        options->operations = names;
+        options->operations_n = current->operations_n;
+    }
+}
+
+/* Reads the options of a new version, which is no weaker than the current one unless an option says
+ * so. `generated` is false for an import, whose file decides the type. Returns an exit code. */
+static int new_version_options(struct kl_cli *cli, bool generated, struct kluis_key_options *out)
+{
+    const bool *given = cli->args.given;
+    struct kluis_key *current = NULL;
+    const enum kluis_status st =
+        kluis_key_get(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), NULL, 0, &current);
+    bool hsm = false, told_hsm = false;
+    enum kl_key_type type;
+
+    *out = options_of(cli);
+    if (st != KLUIS_OK) {
+        return st == KLUIS_NOT_FOUND || st == KLUIS_FORBIDDEN ? KL_CLI_OK : kl_cli_failed(cli, st);
+    }
+    type = kl_key_type_of(current->type, &hsm);
+    (void)kl_key_type_of(out->type, &told_hsm);
+    if (generated && !given[KL_OPT_KTY]) {
+        out->type = told_hsm ? kl_key_hsm_type_name(type) : kl_key_type_name(type);
+    }
+    if (hsm && !given[KL_OPT_PROTECTION]) {
+        out->type = in_hsm(cli, out->type);
+    }
+    if (generated && kl_key_type_of(out->type, &hsm) == type && !given[KL_OPT_SIZE] &&
+        !given[KL_OPT_CURVE]) {
+        out->bits = type == KL_KEY_EC ? 0 : current->bits;
+        out->curve = type == KL_KEY_EC ? kl_cli_strdup(cli, current->curve) : NULL;
+    }
+    keep_operations(cli, current, type, out);
+    kluis_key_free(current);
+    return KL_CLI_OK;
+}
+
 int kl_cli_key_create(struct kl_cli *cli)
 {
-    const struct kluis_key_options options = options_of(cli);
+    struct kluis_key_options options;
     struct kluis_key *key = NULL;
-    enum kluis_status st =
-        kluis_key_create(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), &options, 0, &key);
+    enum kluis_status st;
+    const int code = new_version_options(cli, true, &options);
 
+    if (code != KL_CLI_OK) {
+        return code;
+    }
+    st =
+        kluis_key_create(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), &options, 0, &key);
     return finish(cli, st, key);
 }
 
@@ -176,16 +231,19 @@ static bool is_as_given(const struct kluis_key_options *given, const struct klui
 }
 
 static enum kluis_status import_file(struct kl_cli *cli, struct kl_bytes file, const char *password,
-                                     struct kluis_key **out)
+                                     struct kluis_key_options options, struct kluis_key **out)
 {
     const char *vault = kl_cli_vault_of(cli);
     const char *name = kl_cli_name_of(cli);
-    struct kluis_key_options options = options_of(cli);
     bool hsm = false;
     enum kluis_status st;
 
     (void)kl_key_type_of(options.type, &hsm);
     options.type = cli->args.given[KL_OPT_KTY] ? options.type : NULL;
+    /* The operations in a JSON Web Key take precedence over those of the current version. */
+    if (!cli->args.given[KL_OPT_OPS] && memmem(file.ptr, file.len, "\"key_ops\"", 9) != NULL) {
+        options.operations_n = 0;
+    }
     if (hsm) {
         return kluis_key_import_hsm(cli->client, vault, name, file.ptr, file.len, password,
                                     &options, 0, out);
@@ -193,17 +251,16 @@ static enum kluis_status import_file(struct kl_cli *cli, struct kl_bytes file, c
     st = kluis_key_import_checked(cli->client, vault, name, file.ptr, file.len, password, &options,
                                   0, out);
     if (st == KLUIS_OK && !is_as_given(&options, *out)) {
-        cli->shortfall =
-            kl_cli_complain(cli, KL_CLI_PARTIAL,
-                            "the key was imported, but its type or curve differs from --kty or "
-                            "--curve; the node runs an earlier release, which does not check them");
+        kl_cli_fall_short(cli,
+                          "the key was imported, but its type or curve differs from --kty or "
+                          "--curve; the node runs an earlier release, which does not check them");
     }
     return st;
 }
 
 static int import_blob(struct kl_cli *cli, const char *path)
 {
-    const struct kluis_key_options options = options_of(cli);
+    struct kluis_key_options options;
     struct kluis_key *key = NULL;
     uint8_t *file = NULL;
     size_t n = 0;
@@ -212,12 +269,13 @@ static int import_blob(struct kl_cli *cli, const char *path)
     enum kluis_status st;
     int code = kl_cli_read(cli, path, KL_KEY_FILE_MAX, "key transfer blob", &file, &n);
 
+    code = code == KL_CLI_OK ? new_version_options(cli, false, &options) : code;
     if (code != KL_CLI_OK) {
         return code;
     }
     text = kl_cli_text_of(cli, kl_bytes_of(file, n));
     blob = text == NULL ? kl_bytes_of(file, n) : kl_bytes_str(text);
-    kl_cli_warn_ignored(cli, KL_KEY_FILE_TRANSFER, blob);
+    (void)kl_cli_warn_ignored(cli, KL_KEY_FILE_TRANSFER, blob);
     st = kluis_key_import_byok(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), blob.ptr,
                                blob.len, &options, 0, &key);
     return finish(cli, st, key);
@@ -229,6 +287,7 @@ int kl_cli_key_import(struct kl_cli *cli)
     const char *text = cli->args.text[KL_OPT_PEM_STRING];
     const char *blob = cli->args.text[KL_OPT_BYOK_FILE];
     const char *password = NULL;
+    struct kluis_key_options options;
     struct kluis_key *key = NULL;
     uint8_t *file = NULL;
     size_t n = text == NULL ? 0 : strlen(text);
@@ -251,10 +310,12 @@ int kl_cli_key_import(struct kl_cli *cli)
         return code;
     }
     bytes = kl_cli_saved_pem(cli, kl_bytes_of(path == NULL ? (const void *)text : file, n));
-    st = import_file(cli, bytes, password, &key);
-    if (st == KLUIS_OK) {
-        kl_cli_warn_ignored(cli, KL_KEY_FILE_JWK, bytes);
+    code = kl_cli_warn_ignored(cli, KL_KEY_FILE_JWK, bytes);
+    code = code == KL_CLI_OK ? new_version_options(cli, false, &options) : code;
+    if (code != KL_CLI_OK) {
+        return code;
     }
+    st = import_file(cli, bytes, password, options, &key);
     return finish(cli, st, key);
 }
 
@@ -462,12 +523,38 @@ static int print_policy(struct kl_cli *cli, enum kluis_status st,
     return code;
 }
 
+#define NEVER_ROTATES                                                                              \
+    "the key never rotates: its policy rotates it before it expires, but its current version has " \
+    "no expiry; run kluis key rotate once, or set an expiry with kluis key set-attributes"
+
+/* Returns true if the policy rotates only before an expiry that the current version lacks. */
+static bool never_rotates(struct kl_cli *cli, const struct kluis_rotation_policy *policy)
+{
+    struct kluis_key *key = NULL;
+    bool never = false;
+
+    for (size_t i = 0; i < policy->actions_n; i++) {
+        const struct kluis_lifetime_action *a = &policy->actions[i];
+
+        never = never || (strcmp(a->action, "Rotate") == 0 && a->after_create[0] == '\0');
+    }
+    never = never &&
+            kluis_key_get(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), NULL, 0, &key) ==
+                KLUIS_OK &&
+            key->expires_s == 0;
+    kluis_key_free(key);
+    return never;
+}
+
 int kl_cli_key_policy_show(struct kl_cli *cli)
 {
     struct kluis_rotation_policy *policy = NULL;
     enum kluis_status st = kluis_key_get_rotation_policy(cli->client, kl_cli_vault_of(cli),
                                                          kl_cli_name_of(cli), 0, &policy);
 
+    if (st == KLUIS_OK && never_rotates(cli, policy)) {
+        (void)kl_cli_complain(cli, KL_CLI_OK, NEVER_ROTATES);
+    }
     return print_policy(cli, st, policy);
 }
 
@@ -483,5 +570,8 @@ int kl_cli_key_policy_update(struct kl_cli *cli)
     }
     st = kluis_key_set_rotation_policy(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli),
                                        wanted, 0, &policy);
+    if (st == KLUIS_OK && never_rotates(cli, policy)) {
+        kl_cli_fall_short(cli, "the policy is stored, but " NEVER_ROTATES);
+    }
     return print_policy(cli, st, policy);
 }

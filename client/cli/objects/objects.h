@@ -69,7 +69,7 @@ int kl_cli_document(struct kl_cli *cli, enum kl_cli_opt option, json_t **out);
 const char *kl_cli_document_name(struct kl_cli *cli, enum kl_cli_opt option);
 /* Read a certificate or rotation policy from the JSON of an option. Members may be named as in az
  * or as in Azure's REST API. The policy is freed when the command ends. *call receives the
- * options that must be sent with a certificate policy. */
+ * options that must be sent with a certificate policy. extras->preserve_order is the default. */
 int kl_cli_certificate_policy(struct kl_cli *cli, enum kl_cli_opt option,
                               struct kluis_certificate_policy **out,
                               struct kluis_policy_extras *extras, struct kluis_call_options *call);

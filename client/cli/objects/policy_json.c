@@ -83,6 +83,7 @@ enum kind {
     SECTION,  /* an object, whose members are listed under the section `inside` */
     NAMED,    /* like SECTION, or a string that stands for the object's first member */
     SECTIONS, /* a list of at most ACTIONS_MAX lifetime action objects */
+    GIVEN,    /* a boolean that records only that the member is present */
     IGNORED,  /* a read-only member of responses, which is accepted and ignored */
 };
 
@@ -108,6 +109,7 @@ struct certificate {
     size_t actions_n;
     bool ca;       /* becomes an option of the next call, which must be the one with the policy */
     bool disabled; /* an unsupported setting, parsed only to report an error */
+    bool exportable_given;
 };
 struct rotation {
     const char *expires_after;
@@ -149,6 +151,7 @@ static const struct member certificate_members[] = {
     {"key", "keySize", NUMBER, POLICY(key_size), NULL},
     {"key", "curve crv", TEXT, POLICY(curve), NULL},
     {"key", "exportable", REVERSED, POLICY(not_exportable), NULL},
+    {"key", "exportable", GIVEN, offsetof(struct certificate, exportable_given), NULL},
     {"key", "reuseKey", SWITCH, POLICY(reuse_key), NULL},
     {"secret", "contentType", TEXT, POLICY(content_type), NULL},
     {"x509", "subject", TEXT, POLICY(subject), NULL},
@@ -304,6 +307,10 @@ static int read_member(struct reader *r, const struct member *m, json_t *value, 
         *(bool *)to = json_is_true(value) == (m->kind == SWITCH);
         return KL_CLI_OK;
     }
+    if (m->kind == GIVEN) {
+        *(bool *)to = true;
+        return KL_CLI_OK;
+    }
     if (m->kind == SECTIONS && json_is_array(value)) {
         return read_sections(r, m, value, to);
     }
@@ -370,38 +377,40 @@ static int finish_actions(const struct reader *r, const struct action *from,
     return KL_CLI_OK;
 }
 
-/* Removes the flat member `name` if `object` also has `section`, and warns if its value differs
- * from the member `original` of that section. */
-static void drop_copy(const struct reader *r, json_t *object, const char *name, const char *section,
-                      const char *original)
+/* Removes the flat member `name` if `object` also has `section`. Reports an error if its value
+ * differs from the member `original` of that section. */
+static int drop_copy(const struct reader *r, json_t *object, const char *name, const char *section,
+                     const char *original)
 {
     const json_t *copy = json_object_get(object, name);
     const json_t *inside = json_object_get(object, section);
 
     if (json_object_size(inside) == 0) {
-        return;
+        return KL_CLI_OK;
     }
     if (json_is_string(copy) && !json_equal(copy, json_object_get(inside, original))) {
-        kl_cli_warn(r->cli, "kluis: warning: %s: %s is ignored, because %s.%s takes precedence\n",
-                    r->option, name, section, original);
+        return kl_cli_complain(r->cli, KL_CLI_BAD_INPUT,
+                               "%s: %s differs from %s.%s, which is the same setting; give both "
+                               "the same value, or remove %s",
+                               r->option, name, section, original, name);
     }
     (void)json_object_del(object, name);
+    return KL_CLI_OK;
 }
 
-/*
- * Removes the duplicate durations from a rotation policy. kluis prints each duration twice: nested,
- * as in the REST API, and flat, as az does. The nested value takes precedence, as in az, so a
- * script that edits only that value works.
- */
-static void drop_copies(const struct reader *r, json_t *document)
+/* Removes the duplicate durations from a rotation policy. kluis prints each duration twice: nested,
+ * as in the REST API, and flat, as az does. */
+static int drop_copies(const struct reader *r, json_t *document)
 {
+    static const char *const triggers[] = {"timeAfterCreate", "timeBeforeExpiry"};
     const json_t *actions = json_object_get(document, "lifetimeActions");
+    int code = drop_copy(r, document, "expiresIn", "attributes", "expiryTime");
 
-    drop_copy(r, document, "expiresIn", "attributes", "expiryTime");
-    for (size_t i = 0; i < json_array_size(actions); i++) {
-        drop_copy(r, json_array_get(actions, i), "timeAfterCreate", "trigger", "timeAfterCreate");
-        drop_copy(r, json_array_get(actions, i), "timeBeforeExpiry", "trigger", "timeBeforeExpiry");
+    for (size_t i = 0; code == KL_CLI_OK && i < 2 * json_array_size(actions); i++) {
+        code = drop_copy(r, json_array_get(actions, i / 2), triggers[i % 2], "trigger",
+                         triggers[i % 2]);
     }
+    return code;
 }
 
 static int read_policy(struct reader *r, enum kl_cli_opt option, void *to)
@@ -410,11 +419,9 @@ static int read_policy(struct reader *r, enum kl_cli_opt option, void *to)
     int code = kl_cli_document(r->cli, option, &document);
 
     r->json.skip_underscores = true;
-    if (code == KL_CLI_OK && r->members == rotation_members) {
-        drop_copies(r, document);
-    }
     if (code == KL_CLI_OK) {
-        code = read_section(r, "", document, to);
+        code = r->members == rotation_members ? drop_copies(r, document) : code;
+        code = code == KL_CLI_OK ? read_section(r, "", document, to) : code;
         code = code == KL_CLI_OK ? refuse_rest(r, document) : code;
         kl_json_reader_done(&r->json);
         json_decref(document);
@@ -431,8 +438,10 @@ int kl_cli_certificate_policy(struct kl_cli *cli, enum kl_cli_opt option,
                        .option = kl_cli_document_name(cli, option),
                        .members = certificate_members,
                        .actions_n = &c->actions_n};
-    int code = read_policy(&r, option, c);
+    int code;
 
+    c->extras.preserve_order = extras->preserve_order;
+    code = read_policy(&r, option, c);
     if (code == KL_CLI_OK && c->disabled) {
         code = kl_cli_complain(cli, KL_CLI_BAD_INPUT,
                                "%s: attributes.enabled is false, but a policy cannot be disabled; "
@@ -445,7 +454,9 @@ int kl_cli_certificate_policy(struct kl_cli *cli, enum kl_cli_opt option,
     c->policy.actions_n = c->actions_n;
     *out = &c->policy;
     *extras = c->extras;
-    *call = (struct kluis_call_options){.size = sizeof *call, .flags = c->ca ? KLUIS_CALL_CA : 0};
+    *call = (struct kluis_call_options){
+        .size = sizeof *call,
+        .flags = (c->ca ? KLUIS_CALL_CA : 0) | (c->exportable_given ? 0 : KLUIS_CALL_KEEP_POLICY)};
     return code;
 }
 
@@ -490,23 +501,52 @@ static void accept_known(struct kl_json_reader *r, enum kl_cli_key_file kind, co
     }
 }
 
-void kl_cli_warn_ignored(struct kl_cli *cli, enum kl_cli_key_file kind, struct kl_bytes file)
+static bool is_among(const char *name, const char *const *names)
+{
+    while (*names != NULL && strcmp(*names, name) != 0) {
+        names++;
+    }
+    return *names != NULL;
+}
+
+int kl_cli_warn_ignored(struct kl_cli *cli, enum kl_cli_key_file kind, struct kl_bytes file)
 {
     enum { WARNINGS_MAX = 8 };
+    /* These standard members only describe a key. Identity providers add their own to a key set. */
+    static const char *const describing[] = {"use",      "alg", "x5c", "x5t",
+                                             "x5t#S256", "x5u", "iat", NULL};
+    static const char *const ending[] = {"exp", "revoked", NULL};
     json_t *document = json_loadb((const char *)file.ptr, file.len, 0, NULL);
+    /* The server says best what is wrong with any other document. */
+    const bool is_key = kind != KL_KEY_FILE_JWK || json_object_get(document, "kty") != NULL;
     struct kl_json_reader reader = {.exact_case = true};
     struct kl_json_unread unread;
+    int code = KL_CLI_OK;
+    int warnings = 0;
 
     accept_known(&reader, kind, document);
-    for (int i = 0; i < WARNINGS_MAX && kl_json_unread(&reader, document, &unread); i++) {
-        kl_cli_warn(
-            cli,
-            "kluis: warning: the member \"%s\" of the file is not supported and has no effect\n",
-            unread.path);
+    while (is_key && code == KL_CLI_OK && kl_json_unread(&reader, document, &unread)) {
+        if (kind == KL_KEY_FILE_JWK && !is_among(unread.name, describing)) {
+            code = kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                                   "the member \"%s\" of the key is not supported; remove it, and "
+                                   "restrict the key with --ops, --not-before or --expires",
+                                   unread.path);
+        } else if (kind == KL_KEY_FILE_JWKS && is_among(unread.name, ending)) {
+            kl_cli_fall_short(cli,
+                              "the member \"%s\" of the file is not supported, so its key is "
+                              "trusted without that limit; remove the key when it must end",
+                              unread.path);
+        } else if (warnings++ < WARNINGS_MAX) {
+            kl_cli_warn(cli,
+                        "kluis: warning: the member \"%s\" of the file is not supported and has no "
+                        "effect\n",
+                        unread.path);
+        }
         (void)json_object_del((json_t *)(uintptr_t)unread.object, unread.name);
     }
     kl_json_reader_done(&reader);
     json_decref(document);
+    return code;
 }
 
 /* ---------------------------------------------------------------- policies to JSON */

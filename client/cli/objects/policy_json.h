@@ -6,8 +6,9 @@
 
 enum kl_cli_key_file { KL_KEY_FILE_JWK, KL_KEY_FILE_JWKS, KL_KEY_FILE_TRANSFER };
 
-/* Warns about the members of a key file that the server ignores. Does nothing if the file is not
- * JSON. */
-void kl_cli_warn_ignored(struct kl_cli *cli, enum kl_cli_key_file kind, struct kl_bytes file);
+/* Warns about the members of a key file that the server ignores. If one may restrict the key, it
+ * refuses a JWK and reports a shortfall for a key set. Returns an exit code. Does nothing if the
+ * file is not JSON. */
+int kl_cli_warn_ignored(struct kl_cli *cli, enum kl_cli_key_file kind, struct kl_bytes file);
 
 #endif

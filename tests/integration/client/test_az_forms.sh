@@ -22,14 +22,17 @@ refused 7 key_type kluis key import -n other --kty RSA --pem-file key.pem
 refused 7 curve kluis key import -n other --curve P-256 --pem-file key.pem
 is "$(kluis key show -n k --query key.kid)" kluis key list --query '[].kid'
 
-# ---- rotation policies are printed in both forms, and the nested one wins
+# ---- rotation policies are printed in both forms, which must agree
 is P30D kluis key rotation-policy update -n k --query expiresIn \
     --value '{"attributes": {"expires_in": "P30D"}, "lifetimeActions": [{"action": "Rotate", "timeAfterCreate": "P10D"}]}'
 field '.attributes.expiryTime = "P60D" | .lifetimeActions[0].trigger = {timeBeforeExpiry: "P9D"}' \
     key rotation-policy show -n k >rotation.json
+refused 7 'expiresIn differs from attributes.expiryTime' kluis key rotation-policy update -n k --value rotation.json
+jq '.expiresIn = "P60D"' rotation.json >half.json
+refused 7 'timeAfterCreate differs from trigger.timeAfterCreate' kluis key rotation-policy update -n k --value half.json
+kluis key rotate -n k -o none
 is '["P60D",null,"P9D"]' field '[.expiresIn, (.lifetimeActions[0] | .timeAfterCreate, .timeBeforeExpiry)]' \
-    key rotation-policy update -n k --value rotation.json 2>warnings
-grep -q 'expiresIn is ignored' warnings || fail "no warning: $(cat warnings)"
+    key rotation-policy update -n k --value "$(jq 'del(.lifetimeActions[0].timeAfterCreate)' half.json)"
 
 # ---- a role file of the portal
 role() { echo '{"properties": {"roleName": "r", "permissions": [{"dataActions": ["Microsoft.KeyVault/vaults/keys/read"]}]'"$1}$2}"; }

@@ -563,7 +563,7 @@ role_file("kluis role definition create, as az shows it", lambda n: {
     "roleName": n, "roleType": "CustomRole", "assignableScopes": [G], "permissions": [PERMISSIONS]})
 
 
-@case("kluis key import --pem-file", exact_case=True)
+@case("kluis key import --pem-file", strict=ALL, exact_case=True)
 def _(n):
     return command(f"key import --vault-name team -n {n} --pem-file document.json", JWK, f"/keys/{n}")
 

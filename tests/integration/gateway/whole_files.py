@@ -1,0 +1,233 @@
+"""whole_files.py PORT: an import or a merge uses every key and certificate of its file, or names what is left
+over. A new version that the command makes keeps the protection of the current one.
+"""
+import base64
+import json
+import os
+import ssl
+import subprocess
+import sys
+from pathlib import Path
+
+from members_cases import ask, must, shared
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "cluster"))
+from signing import sign  # noqa: E402
+
+LEAF = "basicConstraints = CA:FALSE\n"
+
+
+def openssl(words, data=None):
+    return subprocess.run(["openssl", *words.split()], input=data, check=True, capture_output=True).stdout
+
+
+def kluis(words, *more, code=0, says="", data=None):
+    """Runs a command, with `data` in the file `input`. It must print `says` as a message, or else none."""
+    if data is not None:
+        Path("input").write_bytes(data)
+    done = subprocess.run(["kluis", *words.split(), *more, "--vault-name", "team", "-o", "json"], text=True,
+                          capture_output=True)
+    assert done.returncode == code and (says in done.stderr if says else not done.stderr), done
+    return json.loads(done.stdout or "null")
+
+
+def b64(data):
+    return base64.b64encode(data).decode()
+
+
+def der(pem):
+    return ssl.PEM_cert_to_DER_cert(pem.decode())
+
+
+def key(name):
+    return Path(f"{name}.key").read_bytes()
+
+
+def pkcs7(*pems, form="PEM"):
+    Path("list.pem").write_bytes(b"".join(pems))
+    return openssl(f"crl2pkcs7 -nocrl -certfile list.pem -outform {form}")
+
+
+def pkcs12(*pems):
+    Path("store.pem").write_bytes(b"".join(pems))
+    return openssl("pkcs12 -export -in store.pem -passout pass: -nomac -keypbe NONE -certpbe NONE")
+
+
+def content(element):
+    """Splits DER into the content of its first element and what follows that element."""
+    n = element[1] - 128 if element[1] > 128 else 0
+    length = int.from_bytes(element[2:2 + n], "big") if n else element[1]
+    return element[2 + n:2 + n + length], element[2 + n + length:]
+
+
+def key_store(*files):
+    """Joins PKCS#12 files that have no MAC, because openssl writes only one key into a file."""
+    def wrap(tag, data):
+        return bytes([tag, 0x82]) + len(data).to_bytes(2, "big") + data
+
+    safes = b""
+    for file in files:
+        info = content(content(content(file)[0])[1])[0]
+        explicit = content(info)[1]
+        safes += content(content(content(explicit)[0])[0])[0]
+    return wrap(0x30, b"\2\1\3" + wrap(0x30, info[:-len(explicit)] + wrap(0xa0, wrap(4, wrap(0x30, safes)))))
+
+
+def count(name):
+    return must("GET", f"/secrets/{name}?outContentType=application/x-pem-file")["value"].count("BEGIN CERTIFICATE")
+
+
+def refused_over_https(path, document, says):
+    answer = ask("team.vault", "POST", path, document)
+    assert answer.refused and says in answer.text, (says, answer.text)
+
+
+def certificate_imports(c):
+    own = key("www") + c["www"]
+    public = openssl("pkey -pubout -in www.key")
+    for data, says in (
+        (key("www") + c["expired"] + c["www"], "a second certificate for the key (CN=www, valid until"),
+        (own + key("shop") + c["shop"], "PEM block 3 is a second private key"),
+        (own + c["shop"], "not part of the chain (CN=shop,"),
+        (key("root") + c["root"] + c["other"], "not part of the chain (CN=other,"),
+        (own + pkcs7(c["issuing"]) + pkcs7(c["shop"]), "(CN=shop,"),
+        (own + openssl("x509 -trustout -addtrust serverAuth", c["shop"]), "(CN=shop,"),
+        (own + openssl("pkey -pubout -in shop.key"), "PEM block 3 (PUBLIC KEY) belongs to another key"),
+        (own + openssl("req -new -key shop.key -subj /CN=shop"), "(CERTIFICATE REQUEST) would not be stored"),
+        (own + der(c["issuing"]), "binary data"),
+        (own + c["issuing"][:200], "damaged"),
+        (pkcs12(own, c["shop"]), "(CN=shop,"),
+        (pkcs12(own) + der(c["issuing"]), "other data after its PKCS#12 part"),
+        (key_store(pkcs12(own), pkcs12(key("shop"), c["shop"])), "a second private key"),
+    ):
+        kluis("certificate import --name whole --file input", code=7, says=says, data=data)
+        refused_over_https("/certificates/whole/import", {"value": b64(data)}, says)
+    assert not ask("team.vault", "GET", "/certificates/whole").ok
+    for data, stored in (
+        (b"# -----BEGIN is next\n" + openssl("ecparam -name prime256v1") + own + public + own, 1),
+        (own + openssl("ec -in www.key"), 1),
+        (c["cross"] + c["root"] + own + c["other"] + c["issuing"], 5),
+        (own + pkcs7(c["issuing"]) + pkcs7(c["root"]), 3),
+        (own + openssl("x509 -trustout -addtrust serverAuth", c["issuing"]), 2),
+        (openssl("pkcs12 -nodes -passin pass:", pkcs12(own, c["issuing"])), 2),
+        (key_store(pkcs12(own), pkcs12(own, c["issuing"])) + b"\n", 2),
+    ):
+        assert kluis("certificate import --name whole --file input", data=data)["cer"] == b64(der(c["www"]))
+        assert count("whole") == stored, data
+        must("POST", "/certificates/whole/import", {"value": b64(data)})
+        assert count("whole") == stored, data
+
+
+def merges(c):
+    policy = {"issuer": {"name": "Unknown"}, "key_props": {"kty": "EC"}, "x509_props": {"subject": "CN=asked"}}
+    csr = base64.b64decode(must("POST", "/certificates/asked/create", {"policy": policy})["csr"])
+    leaf, second = (openssl("x509 -req -inform DER -CA issuing.crt -CAkey issuing.key", csr) for _ in range(2))
+    for data, says in (
+        (leaf + second, "a second certificate for the key"),
+        (pkcs7(leaf, c["shop"], form="DER"), "not part of the chain (CN=shop,"),
+        (leaf + key("shop"), "PEM block 2 (PRIVATE KEY) would not be stored"),
+        (der(leaf) + c["issuing"], "binary data"),
+        (der(leaf) + b"more", "other data after a certificate"),
+    ):
+        kluis("certificate pending merge --name asked --file input", code=7, says=says, data=data)
+        refused_over_https("/certificates/asked/pending/merge", {"x5c": [b64(data)]}, says)
+    kluis("certificate pending merge --name asked --file input", data=der(c["root"]) + der(leaf) + der(c["issuing"]))
+    assert count("asked") == 3
+
+
+def key_imports(c):
+    bare = openssl("pkey -outform DER -in www.key")
+    jwk = {"kty": "oct", "k": "A" * 43}
+    for data, says in (
+        (key("www") + key("shop"), "PEM block 2 is a second private key"),
+        (key("www") + openssl("pkey -aes256 -passout pass:other -in shop.key"), "second private key"),
+        (c["www"] + key("www"), "PEM block 1 is a certificate"),
+        (key("www") + openssl("pkey -pubout -in shop.key"), "belongs to another key"),
+        (bare + openssl("pkey -outform DER -in shop.key"), "further data follows the private key"),
+        (json.dumps(jwk | {"exp": 1}).encode(), 'the member "exp" of the key is not supported'),
+    ):
+        kluis("key import --name bare --pem-file input", code=7, says=says, data=data)
+    assert not ask("team.vault", "GET", "/keys/bare").ok
+    for data in bare + b"\n", openssl("pkey -pubout -in www.key") + key("www") * 2:
+        kluis("key import --name bare --pem-file input", data=data)
+    kluis("key import --name aes --pem-file input", says='"alg"', data=json.dumps(jwk | {"alg": "A256KW"}).encode())
+
+
+def new_certificate_versions(c):
+    def summary(_made):
+        policy = kluis("certificate show --name kept")["policy"]
+        exported = "PRIVATE KEY" in must("GET", "/secrets/kept")["value"]
+        assert exported == policy["keyProperties"]["exportable"], policy
+        return exported, policy["issuerParameters"]["name"], policy["lifetimeActions"][0]["trigger"]["daysBeforeExpiry"]
+
+    policy = {"key_props": {"kty": "EC"}, "secret_props": {"contentType": "application/x-pem-file"},
+              "x509_props": {"subject": "CN=kept"},
+              "lifetime_actions": [{"action": "AutoRenew", "trigger": {"days_before_expiry": 9}}]}
+    silent, closed, opened = (json.dumps(policy | {"key_props": {"kty": "EC", "exportable": exportable}})
+                              for exportable in (None, False, True))
+    new = "certificate import --name kept --file input"
+    kluis("certificate create --name kept --policy", closed)
+    assert summary(kluis("certificate set-attributes --name kept --policy", silent)) == (False, "Self", 9)
+    assert summary(kluis("certificate create --name kept --policy", silent)) == (False, "Self", 9)
+    assert summary(kluis(new, data=pkcs12(key("other"), c["other"]))) == (False, "Self", 9)
+    assert summary(kluis(new, data=key("www") + c["www"])) == (False, "Unknown", 9)
+    assert summary(kluis(new, "--policy", silent, data=key("root") + c["root"])) == (False, "Unknown", 9)
+    assert summary(kluis(new, "--policy", opened, data=key("shop") + c["shop"])) == (True, "Unknown", 9)
+    kluis("certificate create --name kept --policy", closed)
+    assert summary(must("POST", "/certificates/kept/import", {"value": b64(key("www") + c["www"])})) == (
+        True, "Unknown", None), "REST has Azure's defaults"
+
+    before = must("GET", "/certificates/kept/policy")
+    kluis("certificate set-attributes --name kept --policy", json.dumps(policy | {"preserveCertOrder": True}), code=7,
+          says="preserveCertOrder changes only with")
+    for kty, says in ("ECDSA", "must be RSA or EC"), ("oct", "must be RSA or EC"), (None, "set the key type to EC"):
+        wrong = json.dumps(policy | {"key_props": {"kty": kty, "crv": "P-256"}})
+        kluis("certificate create --name kept --policy", wrong, code=7, says=says)
+    assert must("GET", "/certificates/kept/policy") == before
+
+
+def new_key_versions():
+    def summary(words):
+        made = kluis(f"key {words} --name narrow")["key"]
+        return made["kty"], made["crv"], made["keyOps"]
+
+    kluis("key create --name narrow --kty ECDSA --curve P-256", code=7, says="must be RSA, EC or oct")
+    assert summary("create --kty EC --curve P-384 --ops verify") == summary("create") == ("EC", "P-384", ["verify"])
+    assert summary("import --pem-file www.key") == ("EC", "P-256", ["verify"])
+    assert summary("create --curve P-521 --ops sign verify") == ("EC", "P-521", ["sign", "verify"])
+    assert "wrapKey" in summary("create --kty oct")[2]
+
+    policy = {"expiresIn": "P90D", "lifetimeActions": [{"action": "Rotate", "timeBeforeExpiry": "P30D"}]}
+    kluis("key rotation-policy update --name narrow --value", json.dumps(policy), code=10, says="never rotates")
+    kluis("key rotation-policy show --name narrow", says="never rotates")
+    kluis("key rotate --name narrow")
+    kluis("key rotation-policy show --name narrow")
+    kluis("key rotation-policy update --name narrow --value", json.dumps(policy))
+
+
+def key_sets():
+    public = {name: value for name, value in must("GET", "/keys/bare")["key"].items() if name in "kty crv x y".split()}
+    for member, code in ("issuer", 0), ("exp", 10):
+        Path("input").write_text(json.dumps({"keys": [public | {"kid": "a", "use": "sig", member: 1}]}))
+        done = subprocess.run("kluis trust set --name whole --issuer https://whole.example --audience a --jwks input".split(),
+                              text=True, capture_output=True)
+        assert done.returncode == code and member in done.stderr, done
+
+
+def main():
+    shared.update(port=int(sys.argv[1]), token=Path(os.environ["KLUIS_TOKEN_FILE"]).read_text().strip())
+    os.mkdir("whole")
+    os.chdir("whole")
+    c = {name: sign(*how).encode() for name, how in {
+        "other": ("other", "other"), "cross": ("root", "other"), "root": ("root", "root"),
+        "issuing": ("issuing", "root"), "expired": ("www", "issuing", LEAF, (-9, -2)),
+        "www": ("www", "issuing", LEAF), "shop": ("shop", "issuing", LEAF)}.items()}
+    certificate_imports(c)
+    merges(c)
+    key_imports(c)
+    new_certificate_versions(c)
+    new_key_versions()
+    key_sets()
+
+
+main()
