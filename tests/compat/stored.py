@@ -54,7 +54,7 @@ def check_audit_logs(c, recorded):
 def store_certificate(c):
     """The issuer of this certificate ends first. Its file has a stray certificate, which is now refused."""
     leaf = "basicConstraints = CA:FALSE\n"
-    pem = sign("root", "root", days=(-400, 5)) + sign("www", "root", leaf) + sign("stray", "root", leaf)
+    pem = sign("root", "root", days=(-400, 5)) + sign("www", "root", leaf, (-60, 300)) + sign("stray", "root", leaf)
     Path("www.pem").write_text(pem + Path("www.key").read_text())
     c.kluis("certificate import --vault-name team --name www --file www.pem")
 

@@ -72,10 +72,7 @@ static uint64_t halfway_ms(uint32_t kind, const Kluis__Store__ObjectRecord *obje
                                  ? current->not_before_s * 1000
                                  : created_ms;
 
-    /* An issuer that ends before its certificate has been in use for a long time. */
-    return from_ms < until_ms && until_ms >= current->expires_s * 1000
-               ? from_ms + (until_ms - from_ms) / 2
-               : 0;
+    return from_ms < until_ms ? from_ms + (until_ms - from_ms) / 2 : 0;
 }
 
 static bool notice_is_done(const Kluis__Store__ObjectRecord *object)
