@@ -147,7 +147,7 @@ def check_chains(c):
     def expect(**counts):
         c.await_counts("kluis_expired", secret=1, **counts)
         if counts:
-            until("the event", lambda: [e for e in c.kluis("events --vault-name chains")[seen:] if "Expired" in e["type"]])
+            until("the event", lambda: "Expired" in str(c.kluis("events --vault-name chains")[seen:]))
             rows, _ = c.expiring("--vault-name chains", 0)
             assert [(r["name"], r["expired"], r["note"]) for r in rows] == [
                 ("www", True, "an issuer in its chain ends first")], rows

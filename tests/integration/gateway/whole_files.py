@@ -209,8 +209,8 @@ def key_sets():
     public = {name: value for name, value in must("GET", "/keys/bare")["key"].items() if name in "kty crv x y".split()}
     for member, code in ("issuer", 0), ("exp", 10):
         Path("input").write_text(json.dumps({"keys": [public | {"kid": "a", "use": "sig", member: 1}]}))
-        done = subprocess.run("kluis trust set --name whole --issuer https://whole.example --audience a --jwks input".split(),
-                              text=True, capture_output=True)
+        words = "kluis trust set --name whole --issuer https://whole.example --audience a --jwks input"
+        done = subprocess.run(words.split(), text=True, capture_output=True)
         assert done.returncode == code and member in done.stderr, done
 
 

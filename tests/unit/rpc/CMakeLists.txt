@@ -21,7 +21,7 @@ kluis_unit(test_rpc_records test_records.c test_record_search.c LINK rpc_fixture
 kluis_unit(test_rpc_namesakes access/test_namesakes.c access/test_listings.c fixtures/namesakes.c
            LINK rpc_fixture rpc_fake_group rpc_people jwt_fixture ${libraries})
 kluis_unit(test_rpc_lifetimes
-  objects/test_lifetimes.c objects/test_issuing.c objects/test_wrong_clocks.c
+  objects/test_lifetimes.c objects/test_chain_end.c objects/test_issuing.c objects/test_wrong_clocks.c
   ${PROJECT_SOURCE_DIR}/server/retention/lifetime_runner.c
   ${PROJECT_SOURCE_DIR}/server/retention/due_queue.c ${PROJECT_SOURCE_DIR}/server/recover/restore_authorities.c LINK rpc_fixture rpc_fake_group rpc_delayed rpc_certificate_steps ${libraries})
 kluis_unit(test_rpc_certificate_rules objects/test_exportable.c objects/test_certificate_names.c LINK rpc_fixture rpc_fake_group rpc_certificate_steps ${libraries})
