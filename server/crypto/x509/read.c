@@ -143,12 +143,15 @@ static bool holds_certificates(const struct kl_pem_block *block)
 static enum kl_status take_block(void *arg, const struct kl_pem_block *block)
 {
     const struct pem_reading *r = arg;
-    const enum kl_status st =
-        !holds_certificates(block)
-            ? KL_OK
-            : read_der(kl_bytes_of(block->der, (size_t)block->len),
-                       strcmp(block->name, PEM_STRING_X509_TRUSTED) == 0, r->chain, r->flaw);
+    enum kl_status st = KL_NOT_FOUND;
 
+    if (!holds_certificates(block)) {
+        return KL_OK;
+    }
+    if (block->header[0] == '\0') { /* Only an encrypted key has a header. */
+        st = read_der(kl_bytes_of(block->der, (size_t)block->len),
+                      strcmp(block->name, PEM_STRING_X509_TRUSTED) == 0, r->chain, r->flaw);
+    }
     return st == KL_NOT_FOUND ? damaged(r->flaw) : st;
 }
 
