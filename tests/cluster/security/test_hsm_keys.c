@@ -464,6 +464,9 @@ TEST(hsm_keys, brought_in)
 
     check_import(&t, (const char *[]){"--pem-file", pem_file(path), "--protection", "hsm"}, 0,
                  "\"EC-HSM\"");
+    /* A new version stays in the HSM unless an option says otherwise. */
+    check_import(&t, (const char *[]){"--pem-file", path, "--kty", "EC"}, 0, "\"EC-HSM\"");
+    check_import(&t, (const char *[]){"--pem-file", path, "--protection", "software"}, 0, "\"EC\"");
     check_import(&t, (const char *[]){"--pem-file", path, "--kty", "RSA-HSM"}, 1,
                  "whose type is EC-HSM");
     write_file(path, byok_blob(kid, byok_wrap(exchange, kl_bytes_of(digest, 24), plain), blob));

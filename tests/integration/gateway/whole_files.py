@@ -186,6 +186,20 @@ def new_certificate_versions(c):
     assert must("GET", "/certificates/kept/policy") == before
 
 
+def kept_internal_issuer(c):
+    ca = {"key_props": {"kty": "EC", "exportable": False},
+          "x509_props": {"subject": "CN=whole", "basic_constraints": {"ca": True}}}
+    kluis("certificate create --name whole-ca --policy", json.dumps(ca))
+    kluis("certificate issuer create --issuer-name whole --provider-name Kluis --ca whole-ca --dns-names www "
+          "--max-lifetime P90D")
+    policy = {"issuer": {"name": "whole"}, "key_props": {"kty": "EC"}, "x509_props": {"subject": "CN=www"}}
+    kluis("certificate create --name issued --policy", json.dumps(policy))
+    new = "certificate import --name issued --file input"
+    kluis(new, code=7, says="cannot keep its issuer", data=key("shop") + c["shop"])
+    assert kluis(new, data=key("www") + c["www"])["policy"]["issuerParameters"]["name"] == "whole"
+    assert kluis("certificate create --name issued")["status"] == "completed"
+
+
 def new_key_versions():
     def summary(words):
         made = kluis(f"key {words} --name narrow")["key"]
@@ -226,6 +240,7 @@ def main():
     merges(c)
     key_imports(c)
     new_certificate_versions(c)
+    kept_internal_issuer(c)
     new_key_versions()
     key_sets()
 
