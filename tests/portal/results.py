@@ -226,15 +226,16 @@ class Results:
         assert policy_of("bought")["issuerParameters"]["name"] == "Unknown"
 
     def a_certificate_ends_with_its_chain(self, b):
-        kluis(f"certificate import {FORMS} --name chained --file chain.pem")
-        b.evaluate("""probe.reword = [/chained","x5t":"[^"]*","attributes":{/, '$&"chainExp":1600000000,']""")
+        run("openssl", *"req -x509 -key leaf.key -out long.crt -subj /CN=long -CA new.crt -CAkey new.key "
+                        "-days 4000".split())
+        Path("long.pem").write_text("".join(Path(name).read_text() for name in ("leaf.key", "long.crt", "new.crt")))
+        kluis(f"certificate import {FORMS} --name chained --file long.pem")
+        end = run("openssl", *"x509 -in new.crt -noout -enddate -dateopt iso_8601".split()).split("=")[1][:10]
         enter(b, "vaults/forms/certificates")
-        row, = (row for row in b.rows() if row[0] == "chained")
-        assert row[1] == "Expired" and "2020" in row[-1]
+        row = "probe.find('chained').closest('tr')"
+        assert b.evaluate(f"{row}.querySelector('[data-title=Expires] time').dateTime").startswith(end)
         b.click("chained")
-        b.sees("Expires\nSep 13, 2020", "Its chain ends before the certificate")
-        assert green(b) == []
-        b.evaluate("probe.reword = null")
+        b.sees("Its chain ends before the certificate")
 
     def a_new_version_keeps_dates_tags_and_state(self, b):
         kluis(f"secret set {FORMS} --name dated --value 1 --content-type text/plain --tags team=shop {DATES}")

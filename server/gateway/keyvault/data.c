@@ -345,6 +345,7 @@ json_t *kl_data_attributes(const Kluis__V1__Attributes *a)
     }
     add_time(out, "nbf", a->not_before_s);
     add_time(out, "exp", a->expires_s);
+    add_time(out, "chainExp", a->chain_end_s < a->expires_s ? a->chain_end_s : 0);
     add_time(out, "created", a->created_ms / 1000);
     add_time(out, "updated", a->updated_ms / 1000);
     (void)kl_data_set(out, "recoveryLevel", kl_data_string(kl_bytes_str(a->recovery_level)));
