@@ -13,6 +13,7 @@ add_test(NAME tidy_build_types COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/build_types)
 add_test(NAME tidy_libraft_version COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/libraft_version)
 add_test(NAME tidy_version COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/version $<TARGET_FILE:kluis> $<TARGET_FILE:kluisd>)
 add_test(NAME tidy_messages COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/messages ${PROJECT_SOURCE_DIR})
+add_test(NAME tidy_warnings COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/warnings ${PROJECT_SOURCE_DIR})
 add_test(NAME tidy_method_rows COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/method_rows ${CMAKE_C_COMPILER} ${PROJECT_BINARY_DIR}/proto)
 add_test(NAME tidy_canaries COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/canaries)
 
