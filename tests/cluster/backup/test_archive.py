@@ -238,7 +238,7 @@ def damage_is_named_with_the_last_good_time(c):
         assert "notes?[2J" in c.try_restore("--check").stdout
         assert c.restore_fails("--to", "2099-01-01", says=["no period"]) == newer["until"]
         c.restore_fails("--to", "2001-01-01", says=["no earlier time"])
-        c.restore_fails("--to", "2026-01-01T12:00", says=["with a zone"])
+        c.restore_fails("--to", "2026-01-01T12:00", says=["it has no zone"])
         c.restore_fails("--to", newer["until"], source=base, says=["need an archive"])
         shutil.copytree("intact", "copy/kluis-archive")
         c.restore_fails(says=["another copy", "kluis-archive"])

@@ -342,19 +342,15 @@ TEST(query, values_of_secrets)
     memcpy(node.value, "\xff\0\x01", 3);
     node.value_len = 3;
     for (size_t i = 0; i < 3; i++) {
-        p = run(&node, "show", "--query=value", forms[i]);
-        CHECK_EQ(p.code, KL_CLI_OK);
-        CHECK_STR(p.out, i == 2 ? "\"/wAB\"\n" : "/wAB\n");
-        CHECK(strstr(p.err, "kluis secret download to get the raw bytes") != NULL);
-        printed_free(&p);
-        p = run(&node, "show", "--query=[value]", forms[i]);
-        CHECK(strstr(p.out, "/wAB") != NULL);
-        CHECK(strstr(p.err, "kluis secret download to get the raw bytes") != NULL);
-        printed_free(&p);
-        p = run(&node, "show", "--timeout=10", forms[i]);
-        CHECK(strstr(p.out, "/wAB") != NULL);
-        CHECK(strstr(p.err, "kluis secret download to get the raw bytes") != NULL);
-        printed_free(&p);
+        static const char *const options[] = {"--query=value", "--query=[value]", "--timeout=10"};
+
+        for (size_t k = 0; k < 3; k++) {
+            p = run(&node, "show", options[k], forms[i]);
+            CHECK_EQ(p.code, KL_CLI_BAD_INPUT);
+            CHECK_EQ(p.out_len, 0);
+            CHECK(strstr(p.err, "get its bytes with kluis secret download") != NULL);
+            printed_free(&p);
+        }
     }
     fake_stop(&node);
 }
