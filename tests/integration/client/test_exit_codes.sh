@@ -36,12 +36,14 @@ for output in '--query value' '-o json' '-o tsv' '--query {v:value}' '--encoding
 done
 is cORzcw== kluis secret show --name latin --encoding base64 --query value
 script -qec 'kluis secret show --name latin' /dev/null >screen
-grep -q cORzcw== screen && grep -q 'shown as base64' screen || fail "a terminal shows: $(cat screen)"
+for text in cORzcw== 'shown as base64'; do
+    grep -q "$text" screen || fail "a terminal shows: $(cat screen)"
+done
 is latin kluis secret show --name latin --query name
 is '' kluis secret show --name latin -o none
 
 # ---- changes that have no effect
-kluis principal create --kind service --name maker -o json >maker 2>/dev/null
+kluis principal create --kind service --name maker -o json >maker.json 2>/dev/null
 kluis vault create --name roles --enable-rbac-authorization -o none
 refused 10 'has no effect while the vault roles uses RBAC' \
     kluis vault set-policy --name roles --spn maker --secret-permissions get
@@ -54,7 +56,8 @@ kluis role definition create -o none --role-definition '{"Name": "Maker",
     "NotActions": ["Microsoft.KeyVault/vaults/accessPolicies/write"]}'
 kluis role assignment create --assignee maker --role Maker --scope / -o none
 as_maker() {
-    env -u KLUIS_TOKEN_FILE KLUIS_CLIENT_ID="$(jq -r .appId maker)" KLUIS_CLIENT_SECRET="$(jq -r .password maker)" "$@"
+    env -u KLUIS_TOKEN_FILE KLUIS_CLIENT_ID="$(jq -r .appId maker.json)" \
+        KLUIS_CLIENT_SECRET="$(jq -r .password maker.json)" "$@"
 }
 refused 10 'the vault was created, but your access policy' as_maker kluis vault create --name made --only-show-errors
 as_maker kluis vault create --name made2 --no-self-perms -o none
@@ -66,7 +69,8 @@ for what in team --cluster; do
         kluis backup run "$what" --directory backups --keep 1 --query '[0].file'
     done >names
     kluis backup run "$what" --directory backups --query '[0].file' >>names
-    [ "$(wc -l <names)" = 6 ] && LC_ALL=C sort --check --unique names || fail "$(cat names)"
+    is 6 grep -c . names
+    LC_ALL=C sort --check --unique names
 done
 
 # ---- a password that was set can be typed
