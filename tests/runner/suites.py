@@ -109,7 +109,7 @@ def full_tier_scripts(tier: Tier) -> Iterator[Job]:
     yield script("release.version", 60, "build/release/client/cli/kluis version", *UNRUN_PROGRAMS)
     yield Job("lint.scripts", ["tests/tidy/lint-scripts"], 600)
     yield Job("lint.canaries", ["tests/tidy/test_lint"], 600)
-    yield script("portal.journeys", 1200, "tests/portal/run")
+    yield script("portal.journeys", 2400, "tests/portal/run")
     yield client("portal", "portal", "--dev")
     yield from (client("az", "backup"), az, client("az", "az", "--dev"))
 

@@ -112,7 +112,10 @@ class Validity:
         return signed_token({"x5t": self.thumbprint}, issued, 10 * MINUTE, iss=self.app, sub=self.app, aud=audience)
 
     def allows(self, n, command, **variables):
-        done = self.cluster.attempt(f"{command} --endpoint {self.cluster.endpoint(n)}", self.cluster.env | variables)
+        env = self.cluster.env | variables
+        if command.startswith("login"):
+            del env["KLUIS_TOKEN_FILE"]  # It would override the login.
+        done = self.cluster.attempt(f"{command} --endpoint {self.cluster.endpoint(n)}", env)
         assert done.returncode in (0, DENIED), done
         return done.returncode == 0
 
