@@ -89,7 +89,7 @@ enum kl_status kl_pem_check_rest(const struct kl_pem_block *block, const struct 
                             strcmp(block->name, PEM_STRING_RSA_PUBLIC) == 0;
     /* The label of a damaged block could hold a part of a key. */
     const size_t len = strspn(block->name, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789 #");
-    const bool plain = block->name[len] == '\0' && len <= LABEL_MAX;
+    const bool plain = len <= LABEL_MAX && block->name[len] == '\0';
 
     for (size_t i = 0; public_key && i < n; i++) {
         if (memmem(known[i].ptr, known[i].len, block->der, (size_t)block->len) != NULL) {
