@@ -311,6 +311,7 @@ def rotates_under_load(cluster, server, keys):
 
     def load(n, https):
         env = dict(cluster.env, KLUIS_ENDPOINT=cluster.endpoint(n), HOME=str(Path(f"home-{n}").absolute()))
+        del env["KLUIS_TOKEN_FILE"]
         Path(env["HOME"]).mkdir(exist_ok=True)
         while not stop.is_set():
             i = current
@@ -366,7 +367,7 @@ def accepts_real_tokens(cluster, server, keys):
     Path("largest").write_text(largest + "\n")
     for n in NODES:
         assert cluster.log_in(n, largest) == (200, "")
-        env = dict(cluster.env, KLUIS_ENDPOINT=cluster.endpoint(n))
+        env = dict(cluster.env, KLUIS_ENDPOINT=cluster.endpoint(n), KLUIS_TOKEN_FILE="")
         assert cluster.kluis("login --federated-token-file largest", env=env)["name"] == "pod"
     for _ in range(8):  # A client id is throttled after 6 wrong guesses.
         status, text = cluster.log_in(1, too_large)
