@@ -77,7 +77,7 @@ static int check_encrypted(struct kl_cli *cli, const struct kl_cli_item *item,
     static const char sops[] = "ENC[AES256_GCM,";
     static const char dotenvx[] = "encrypted:";
     const struct kl_bytes v = item->value;
-    const uint8_t *at = v.len < strlen(sops) ? NULL : memmem(v.ptr, v.len, sops, strlen(sops));
+    const uint8_t *at = v.ptr == NULL ? NULL : memmem(v.ptr, v.len, sops, strlen(sops));
     const char *tool = at == NULL ? "dotenvx" : "sops";
 
     if (at == NULL && (v.len < DOTENVX_MIN || memcmp(v.ptr, dotenvx, strlen(dotenvx)) != 0)) {
