@@ -175,7 +175,7 @@ def settings_cause_findings():
     edit("w/kluisd.conf", "listen_metrics", "audit_format = azure\naudit_files = 0\n# listen_metrics")
     Path("shift").write_bytes(struct.pack("8q", 0, 8, 0, 0, 0, 0, 0, 0))
     stop("w")
-    run("chown", "-R", "root:root", "w")  # A node stays root only if root owns its data.
+    os.chown("w/data/identity", 0, 0)  # kluisd continues as the owner of this file.
     start("w", user={}, LD_PRELOAD=CLOCK, SHIFTED_CLOCK_FILE="shift", SHIFTED_CLOCK_NODE="1")
     until("the witness to write a record", lambda: attempt("audit search") and Path("w/data/audit.log").stat().st_size)
     expect(4, certificates="w: ", metrics="w: ", audit="reach back", audit_key="w: ", hardening="root", clocks="ahead")
