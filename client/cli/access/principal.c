@@ -138,8 +138,8 @@ int kl_cli_operator_rotate(struct kl_cli *cli)
     st = kl_cli_rpc(cli, KL_RPC(Identity, RotateKey), &message, NULL, 0, &response);
     if (st == KLUIS_OK && message.revoke &&
         !((const Kluis__V1__RotateKeyResponse *)response)->refresh_tokens_ended) {
-        cli->shortfall = kl_cli_complain(
-            cli, KL_CLI_PARTIAL,
+        kl_cli_fall_short(
+            cli,
             "access tokens are revoked, but nodes of older releases still accept refresh "
             "tokens, because the cluster is below feature level 12. Upgrade all nodes, check with "
             "kluis cluster upgrade, and repeat this command");
@@ -342,8 +342,8 @@ static void log_in_again(struct kl_cli *cli, const char *name, const char *passw
 
     if (kluis_login(cli->client, &credentials, 0, &login) != KLUIS_OK ||
         kl_cli_session_write(cli, login) != KL_CLI_OK) {
-        cli->shortfall = kl_cli_complain(
-            cli, KL_CLI_PARTIAL,
+        kl_cli_fall_short(
+            cli,
             "the password was changed, which ended your login; run kluis login with the new one");
     }
     kluis_login_free(login);

@@ -211,10 +211,8 @@ int kl_cli_trust_set(struct kl_cli *cli)
     kl_cli_warn_ignored(cli, KL_KEY_FILE_JWKS, kl_bytes_str(issuer.jwks));
     stored = ((Kluis__V1__TrustSetResponse *)response)->issuer;
     if (was_dropped(&issuer, stored)) {
-        cli->shortfall =
-            kl_cli_complain(cli, KL_CLI_PARTIAL,
-                            "the cluster runs an older release and did not store every "
-                            "setting; upgrade it and repeat this command");
+        kl_cli_fall_short(cli, "the cluster runs an older release and did not store every "
+                               "setting; upgrade it and repeat this command");
     }
     out = issuer_json(stored);
     kl_pb_wipe_free(response, &kl_pb_allocator);

@@ -36,11 +36,11 @@ bool kl_cli_is_rehearsal(const char *vault);
 int kl_cli_backup_print_all(struct kl_cli *cli, json_t *all, int code);
 
 /* ---- cluster_backup.c ---- */
+struct kl_cli_history;
 int kl_cli_cluster_backup(struct kl_cli *cli);
 /* Writes a cluster backup to STEM.part and renames it to STEM-TIMESTAMP.cluster. *path is valid
- * until the command ends. Appends a description of the file to the list `done`. history->origin.cluster
- * receives the cluster's identity in hex, or "" from an earlier release. */
-struct kl_cli_history;
+ * until the command ends. Appends a description of the file to the list `done`.
+ * history->origin.cluster receives the cluster's identity in hex, or "" from an earlier release. */
 int kl_cli_cluster_backup_dated(struct kl_cli *cli, const char *stem,
                                 struct kl_cli_history *history, json_t *done, const char **path);
 #define KL_CLI_CLUSTER_ENDING ".cluster"

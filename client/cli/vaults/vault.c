@@ -552,10 +552,9 @@ int kl_cli_vault_update(struct kl_cli *cli)
     }
     if (st == KLUIS_OK && a->given[KL_OPT_PURGE_APPROVALS] &&
         access.purge_approvals < vault->purge_approvals) {
-        cli->shortfall =
-            kl_cli_complain(cli, KL_CLI_PARTIAL,
-                            "--purge-approvals stays at %u, because the number cannot be lowered",
-                            (unsigned)vault->purge_approvals);
+        kl_cli_fall_short(cli,
+                          "--purge-approvals stays at %u, because the number cannot be lowered",
+                          (unsigned)vault->purge_approvals);
     }
     return kl_cli_vault_print(cli, st, vault);
 }
