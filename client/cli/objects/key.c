@@ -230,6 +230,41 @@ static bool is_as_given(const struct kluis_key_options *given, const struct klui
            (given->curve == NULL || kl_key_curve_of(given->curve) == kl_key_curve_of(key->curve));
 }
 
+/* Narrows the operations that a new version inherits to the key_ops of a JSON Web Key, if it has
+ * any. Returns an exit code. */
+static int narrow_operations(struct kl_cli *cli, struct kl_bytes file,
+                             struct kluis_key_options *options)
+{
+    const char **kept = kl_cli_alloc(cli, (options->operations_n + 1) * sizeof *kept);
+    const char *text = kl_cli_text_of(cli, file);
+    json_t *jwk = text == NULL ? NULL : json_loads(text, 0, NULL);
+    const json_t *listed = json_object_get(jwk, "key_ops");
+    const bool limited = json_array_size(listed) != 0;
+    uint32_t allowed = 0;
+    size_t n = 0;
+
+    for (size_t i = 0; i < json_array_size(listed); i++) {
+        const char *name = json_string_value(json_array_get(listed, i));
+
+        allowed |= name == NULL ? 0 : kl_key_operation_of(name);
+    }
+    json_decref(jwk);
+    if (!limited || cli->args.given[KL_OPT_OPS] || options->operations_n == 0) {
+        return KL_CLI_OK;
+    }
+    for (size_t i = 0; i < options->operations_n; i++) {
+        if ((allowed & kl_key_operation_of(options->operations[i])) != 0) {
+            kept[n++] = options->operations[i];
+        }
+    }
+    options->operations = kept;
+    options->operations_n = n;
+    return n != 0 ? KL_CLI_OK
+                  : kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                                    "the file's key_ops allow none of the operations of the "
+                                    "current version; give --ops to change them");
+}
+
 static enum kluis_status import_file(struct kl_cli *cli, struct kl_bytes file, const char *password,
                                      struct kluis_key_options options, struct kluis_key **out)
 {
@@ -240,10 +275,6 @@ static enum kluis_status import_file(struct kl_cli *cli, struct kl_bytes file, c
 
     (void)kl_key_type_of(options.type, &hsm);
     options.type = cli->args.given[KL_OPT_KTY] ? options.type : NULL;
-    /* The operations in a JSON Web Key take precedence over those of the current version. */
-    if (!cli->args.given[KL_OPT_OPS] && memmem(file.ptr, file.len, "\"key_ops\"", 9) != NULL) {
-        options.operations_n = 0;
-    }
     if (hsm) {
         return kluis_key_import_hsm(cli->client, vault, name, file.ptr, file.len, password,
                                     &options, 0, out);
@@ -312,6 +343,7 @@ int kl_cli_key_import(struct kl_cli *cli)
     bytes = kl_cli_saved_pem(cli, kl_bytes_of(path == NULL ? (const void *)text : file, n));
     code = kl_cli_warn_ignored(cli, KL_KEY_FILE_JWK, bytes);
     code = code == KL_CLI_OK ? new_version_options(cli, false, &options) : code;
+    code = code == KL_CLI_OK ? narrow_operations(cli, bytes, &options) : code;
     if (code != KL_CLI_OK) {
         return code;
     }

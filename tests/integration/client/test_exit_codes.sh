@@ -16,6 +16,13 @@ verify "$changed" -o json >out 2>error || code=$?
 is '7 false' echo "$code" "$(jq .isValid out)"
 is '' cat error
 
+# ---- a file's key_ops do not widen a restricted key
+import_jwk() { kluis key import --name limited --pem-string "{\"kty\": \"oct\", \"k\": \"$(printf 'A%.0s' {1..43})\", \"key_ops\": [$1]}" "${@:2}"; }
+import_jwk '"encrypt", "wrapKey"' -o none
+is wrapKey import_jwk '"wrapKey", "unwrapKey"' --query key.keyOps -o tsv
+refused 7 'give --ops' import_jwk '"decrypt"'
+is decrypt import_jwk '"decrypt"' --ops decrypt --query key.keyOps -o tsv
+
 # ---- a variable that is already set
 kluis secret set --name db --value s3cret -o none
 DB=outdated refused 4 'give --allow DB' kluis exec --secrets db -- touch started
