@@ -260,7 +260,7 @@ TEST(sim, without_workaround_n11)
 /* N13: a promotion that a crash interrupts leaves nobody to vote. */
 TEST(sim, without_workaround_n13)
 {
-    CHECK(found_from(234, &(struct sim_options){.workarounds_off = 1u << 13, .members = true},
+    CHECK(found_from(508, &(struct sim_options){.workarounds_off = 1u << 13, .members = true},
                      "no recovery"));
 }
 
