@@ -15,6 +15,12 @@ if(KLUIS_SANITIZE AND CMAKE_C_COMPILER_ID STREQUAL "GNU")
                              -Wno-stringop-overflow -Wno-maybe-uninitialized)
 endif()
 
+# The first finding of UndefinedBehaviorSanitizer ends the program, even in an empty environment. Code that cannot
+# continue after a finding also compiles faster.
+if(KLUIS_SANITIZE MATCHES "undefined")
+  add_compile_options(-fno-sanitize-recover=all)
+endif()
+
 # protobuf-c initialises the union of a oneof with {0}, and later frees the pointers that it finds there. Without this
 # option, gcc clears only the union's first member. It applies to every target, because the generated code needs it too.
 add_compile_options($<$<C_COMPILER_ID:GNU>:-fzero-init-padding-bits=all>)

@@ -18,7 +18,6 @@ export KLUIS_ENDPOINT=127.0.0.1:$port KLUIS_CA_FILE=$dir/node/ca.crt KLUIS_TOKEN
 unset KLUIS_TOKEN KLUIS_PROFILE KLUIS_VAULT
 # Leak detection doubles the run time of each short command. The unit tests of client/cli cover leaks.
 export ASAN_OPTIONS=${ASAN_OPTIONS:+$ASAN_OPTIONS:}detect_leaks=0
-export UBSAN_OPTIONS=${UBSAN_OPTIONS:-halt_on_error=1:print_stacktrace=1}
 export HOME=$dir
 
 fail() { echo "$*" >&2; exit 1; }

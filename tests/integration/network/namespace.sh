@@ -9,7 +9,6 @@ cd "$dir" || exit 1
 ip link set lo up
 unset KLUIS_TOKEN KLUIS_PROFILE KLUIS_VAULT
 export HOME=$dir no_proxy='*'
-export UBSAN_OPTIONS=${UBSAN_OPTIONS:-halt_on_error=1:print_stacktrace=1}
 # Leak detection doubles the run time of each short command, so only the nodes keep it.
 node_options=${ASAN_OPTIONS:-}
 export ASAN_OPTIONS=${ASAN_OPTIONS:+$ASAN_OPTIONS:}detect_leaks=0
