@@ -95,7 +95,8 @@ TEST(template, memory_is_bounded)
         "{" OUTPUT(LOOP(LOOP("{}"))) "}",
         "{" OUTPUT(LOOP("'[[<200000:k>]'")) "}",
         "{" OUTPUT(LOOP("'[json(`[<1000:{},>{}]`)]'")) "}",
-        "{" OUTPUT("'[json(concat(`[`, replace(padLeft(``, 340), ` `, `<1000:{},>`), `{}]`))]'") "}",
+        "{" OUTPUT(
+            "'[json(concat(`[`, replace(padLeft(``, 340), ` `, `<1000:{},>`), `{}]`))]'") "}",
         "{" OUTPUT("'[split(padLeft(``, 1000000), ` `)]'") "}",
         "{" OUTPUT("{'copy': [{'name': 'a', 'count': 100, 'input': '<200000:k>'}]}") "}",
         NULL,
