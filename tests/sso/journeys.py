@@ -22,7 +22,7 @@ PORTAL = f"https://management.{DOMAIN}:{PORT}/portal/"
 LOGIN = f"https://login.{DOMAIN}:{PORT}"
 ISSUER = "https://127.0.0.9:9443"
 SECRET = "a secret: with + and %"
-REFUSED = "does not have secrets list permission"
+REFUSED = "You do not have the list permission for secrets"
 AZ_ROOT = sys.argv[2]
 
 
