@@ -295,6 +295,24 @@ static enum kl_lifetime_action action_of(const Kluis__Store__ObjectRecord *objec
                : (enum kl_lifetime_action)action->action;
 }
 
+/* Returns when the contacts are told of the end of the chain. If the certificate's own notification
+ * falls after that end, it follows, because clients may not need the part that has ended. */
+static uint64_t notice_with_chain(const Kluis__Store__ObjectRecord *object,
+                                  const Kluis__Store__LifetimeAction *action,
+                                  Kluis__Store__Attributes dated, uint64_t day_ms)
+{
+    const uint64_t own_ms = due_of(action, &dated, day_ms);
+    uint64_t chain_ms;
+
+    dated.expires_s = object->chain_end_s;
+    chain_ms = due_of(action, &dated, day_ms);
+    chain_ms += chain_ms == 0;
+    return chain_ms == UINT64_MAX ||
+                   (chain_ms <= object->noted_ms && own_ms / 1000 >= object->chain_end_s)
+               ? own_ms
+               : chain_ms;
+}
+
 uint64_t kl_lifetime_due(const Kluis__Store__ObjectRecord *object,
                          const Kluis__Store__Attributes *current, uint64_t day_ms,
                          enum kl_lifetime_action *action)
@@ -309,11 +327,12 @@ uint64_t kl_lifetime_due(const Kluis__Store__ObjectRecord *object,
         const enum kl_lifetime_action wanted = action_of(object, policy->actions[i]);
         uint64_t due;
 
-        /* A notification is a report. A certificate that kluis signs ends with its chain anyway,
+        /* A renewal ignores the chain. A certificate that kluis signs ends with its chain anyway,
          * and an imported one must not be replaced early. */
-        dated.expires_s =
-            wanted == KL_LIFETIME_NOTIFY ? kl_version_end_s(object, current) : current->expires_s;
         due = due_of(policy->actions[i], &dated, day_ms);
+        if (wanted == KL_LIFETIME_NOTIFY && object->chain_end_s != 0) {
+            due = notice_with_chain(object, policy->actions[i], dated, day_ms);
+        }
         if (wanted == KL_LIFETIME_RENEW && due != UINT64_MAX) {
             due =
                 object->misdated ? dated.created_ms : not_at_once(policy->actions[i], &dated, due);

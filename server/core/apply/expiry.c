@@ -62,10 +62,9 @@ static uint64_t notice_of(uint32_t kind, const Kluis__Store__ObjectRecord *objec
 /* Returns the middle of a version's lifetime, before which no near-expiry event is sent. Otherwise
  * a program that rotates on that event would never stop if its versions are short-lived. */
 static uint64_t halfway_ms(uint32_t kind, const Kluis__Store__ObjectRecord *object,
-                           const Kluis__Store__Attributes *current)
+                           const Kluis__Store__Attributes *current, uint64_t until_ms)
 {
     const uint64_t created_ms = kl_version_dated_ms(object, current);
-    const uint64_t until_ms = kl_version_end_s(object, current) * 1000;
     /* An imported certificate may have been in use for a long time. */
     const uint64_t from_ms = kind == KL_KIND_CERTIFICATE && current->not_before_s != 0 &&
                                      current->not_before_s < created_ms / 1000
@@ -83,10 +82,22 @@ static bool notice_is_done(const Kluis__Store__ObjectRecord *object)
 void kl_expiry_reschedule(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault, uint32_t kind,
                           const char *name, Kluis__Store__ObjectRecord *object)
 {
-    if (object->expiry_s != 0 && notice_is_done(object)) {
+    if (object->expiry_s != 0 && (notice_is_done(object) || object->chain_end_s != 0)) {
         move(txn, vault, kind, name, object, 0);
         object->expiry_s = 0;
     }
+}
+
+/* Returns the end that the next events are about. That of a certificate's chain comes first.
+ * Clients may not need the part of the chain that ends then, such as an old cross-signature, so the
+ * certificate's own end follows. */
+static uint64_t next_end_s(struct kl_txn *txn, const Kluis__Store__ObjectRecord *object,
+                           const Kluis__Store__Attributes *current)
+{
+    return object->expiry_s == current->expires_s &&
+                   object->chain_end_s <= kl_txn_calendar_ms(txn) / 1000
+               ? current->expires_s
+               : kl_version_end_s(object, current);
 }
 
 enum kl_status kl_expiry_schedule(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault,
@@ -95,7 +106,7 @@ enum kl_status kl_expiry_schedule(struct kl_txn *txn, const Kluis__Store__VaultR
                                   const Kluis__Store__Attributes *current, bool *changed)
 {
     /* Treat an expiry time that is too large to convert to milliseconds as no expiry. */
-    const uint64_t end_s = current == NULL ? 0 : kl_version_end_s(object, current);
+    const uint64_t end_s = current == NULL ? 0 : next_end_s(txn, object, current);
     const uint64_t expires_s = end_s > UINT64_MAX / 2000 ? 0 : end_s;
     uint64_t due_ms = 0;
     uint64_t day_ms = 0;
@@ -116,8 +127,8 @@ enum kl_status kl_expiry_schedule(struct kl_txn *txn, const Kluis__Store__VaultR
                      : notice_of(kind, object, expires_s * 1000, day_ms);
     }
     if (expires_s != 0 && kl_log_level(txn) >= KL_LEVEL_17 &&
-        due_ms < halfway_ms(kind, object, current)) {
-        due_ms = halfway_ms(kind, object, current);
+        due_ms < halfway_ms(kind, object, current, expires_s * 1000)) {
+        due_ms = halfway_ms(kind, object, current, expires_s * 1000);
     }
     if (object->expiry_s != expires_s || object->expiry_ms != due_ms) {
         move(txn, vault, kind, name, object, due_ms);
@@ -144,7 +155,9 @@ static enum kl_status emit_expiry(struct kl_txn *txn, const Kluis__Store__DueRec
     Kluis__Store__ObjectRecord *object = NULL;
     Kluis__Store__VersionRecord *current = NULL;
     struct kl_bytes value;
-    bool expired;
+    Kluis__Store__Attributes *dates;
+    uint64_t own_end_s;
+    bool expired, changed = false;
     enum kl_status st = kl_txn_calendar_ms(txn) < due_ms ||
                                 kl_move_is_still(kl_move_of(txn, vault_id), txn->time_ms)
                             ? KL_NOT_FOUND
@@ -168,15 +181,22 @@ static enum kl_status emit_expiry(struct kl_txn *txn, const Kluis__Store__DueRec
         return st;
     }
     expired = due_ms >= object->expiry_s * 1000;
+    dates = current->meta->attributes;
+    own_end_s = dates->expires_s;
     /* The event names the time that it is about. The version is not stored again. */
-    current->meta->attributes->expires_s = kl_version_end_s(object, current->meta->attributes);
+    dates->expires_s = object->chain_end_s != 0 ? object->expiry_s : own_end_s;
     kl_event_note(txn, expired ? KL_EVENT_EXPIRED : KL_EVENT_NEAR_EXPIRY, vault_id, item->kind,
                   kl_object_name_of(object, item->name), current->meta);
     vault.vault_id = item->vault_id;
     vault.name = item->vault;
-    move(txn, &vault, item->kind, item->name, object, expired ? 0 : object->expiry_s * 1000);
+    if (expired && dates->expires_s < own_end_s) {
+        dates->expires_s = object->expiry_s = own_end_s;
+        st = kl_expiry_schedule(txn, &vault, item->kind, item->name, object, dates, &changed);
+    } else {
+        move(txn, &vault, item->kind, item->name, object, expired ? 0 : object->expiry_s * 1000);
+    }
     kl_object_store(txn, vault_id, item->kind, item->name, object);
-    return KL_OK;
+    return st;
 }
 
 /* ---- Backfill for objects created before feature level 8 ---- */
@@ -213,6 +233,10 @@ static bool was_sent_early(struct kl_txn *txn, uint32_t kind,
 {
     const uint64_t expires_ms = object->expiry_s * 1000;
 
+    if (object->chain_end_s < object->expiry_s &&
+        kl_txn_calendar_ms(txn) / 1000 < object->chain_end_s) {
+        return true;
+    }
     return kl_log_level(txn) >= KL_LEVEL_18 && notice_is_done(object) &&
            kl_txn_calendar_ms(txn) < (object->expiry_ms == 0
                                           ? expires_ms

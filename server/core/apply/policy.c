@@ -161,9 +161,7 @@ static enum kl_status store_chain_end(struct kl_txn *txn, const Kluis__Log__Obje
         return st == KL_NOT_FOUND ? kl_refuse(out, KL_CORRUPT, NULL) : st;
     }
     t.object->chain_end_s = op->chain_end_s;
-    if (t.object->expiry_s != 0 && t.object->expiry_ms == 0) {
-        t.object->expiry_s = op->chain_end_s; /* The expired event was sent, and is not repeated. */
-    } else if (op->chain_end_s < current->meta->attributes->expires_s) {
+    if (op->chain_end_s < current->meta->attributes->expires_s) {
         st = kl_object_schedule(txn, t.vault, op->kind, op->name, t.object,
                                 current->meta->attributes, 0);
     }

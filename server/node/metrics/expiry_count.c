@@ -159,6 +159,7 @@ static enum kl_status count_object(struct step *s, enum kl_expiry_kind kind,
     const bool ca = object->certificate != NULL && object->certificate->authority;
     const bool live = object->deleted_ms == 0;
     const struct kl_bytes id = kl_pb_view(object->object_id);
+    const uint64_t end_s = object->chain_end_s != 0 ? object->chain_end_s : object->expiry_s;
     Kluis__Store__VersionRecord *version = NULL;
     const Kluis__Store__Attributes *current;
     enum kl_status st;
@@ -172,8 +173,7 @@ static enum kl_status count_object(struct step *s, enum kl_expiry_kind kind,
     }
     /* Most objects need no read of a version. */
     if (object->managed || object->pending ||
-        (!ca && (!live || object->expiry_s == 0 ||
-                 !has_come(s, warning_ms(s, 0, ms_of(object->expiry_s)))))) {
+        (!ca && (!live || end_s == 0 || !has_come(s, warning_ms(s, 0, ms_of(end_s)))))) {
         return KL_OK;
     }
     s->left--;

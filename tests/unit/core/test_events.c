@@ -289,6 +289,40 @@ TEST(events, expiries)
     world_done(&w);
 }
 
+/* Clients may not need the part of a chain that has ended, such as an old cross-signature. So the
+ * certificate's own end gets its events too. */
+TEST(events, expiries_of_a_chain_and_then_of_its_certificate)
+{
+    Kluis__Store__CertificatePolicy policy = KLUIS__STORE__CERTIFICATE_POLICY__INIT;
+    struct seen s;
+    struct world w;
+
+    fixture(&w, KL_LEVEL_NEWEST);
+    const uint64_t ends_s[] = {(w.now + 100 * DAY_MS) / 1000, (w.now + 300 * DAY_MS) / 1000};
+    Kluis__Log__Command *set = object_set("vault", V, "web", O, 30);
+
+    set->object_set->kind = KL_KIND_CERTIFICATE;
+    set->object_set->certificate = &policy;
+    set->object_set->chain_end_s = ends_s[0];
+    set->object_set->version->meta->attributes->expires_s = ends_s[1];
+    CHECK_EQ(world_apply(&w, set), KL_OK);
+    for (size_t i = 0; i < 4; i++) {
+        Kluis__Log__Command *update = object_update("vault", "web");
+
+        update->object_update->kind = KL_KIND_CERTIFICATE;
+        CHECK_EQ(world_apply(&w, update), KL_OK); /* A change repeats no event. */
+        w.now = ends_s[i / 2] * 1000 - (i % 2 == 0 ? KL_EXPIRY_NOTICE_DAYS * DAY_MS : 0) - 1;
+        CHECK_EQ(world_work(&w), 0);
+        w.now++;
+        CHECK_EQ(world_work(&w), 1);
+        read_all(&w, V, &s);
+        CHECK_EQ(s.types[s.n - 1], i % 2 == 0 ? KL_EVENT_NEAR_EXPIRY : KL_EVENT_EXPIRED);
+        CHECK_EQ(s.expires[s.n - 1], ends_s[i / 2]);
+    }
+    CHECK_EQ(world_count(&w, 'j'), 0);
+    world_done(&w);
+}
+
 /* From feature level 17 on, a short-lived version is not near its expiry when it is created. */
 TEST(events, notice_waits_for_half_of_the_lifetime)
 {
