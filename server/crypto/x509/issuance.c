@@ -120,13 +120,15 @@ enum kl_status kl_issuance_check(const Kluis__Store__CertificatePolicy *policy, 
 /* ---- chains ---- */
 
 /* Ranks the certificates of one issuer: a chain may hold its old copies and cross-signatures. One
- * that is valid now comes first, then a self-signed one, and then the one that expires last. */
+ * that is valid now comes first, then an expired one, and last one of the future. Among those, a
+ * self-signed one comes first, and then the one that expires last. */
 static uint64_t rank_of(X509 *cert, uint64_t now_s)
 {
     const uint64_t until_s = kl_seconds_of(X509_get0_notAfter(cert));
-    const bool valid = kl_seconds_of(X509_get0_notBefore(cert)) <= now_s && now_s < until_s;
+    const bool begun = kl_seconds_of(X509_get0_notBefore(cert)) <= now_s;
 
-    return (uint64_t)valid << 63 | (uint64_t)(X509_self_signed(cert, 0) == 1) << 62 | until_s;
+    return (uint64_t)begun << 63 | (uint64_t)(begun && now_s < until_s) << 62 |
+           (uint64_t)(X509_self_signed(cert, 0) == 1) << 61 | until_s;
 }
 
 /* Removes the best issuer of `below` from the certificates and returns it, or returns NULL. An

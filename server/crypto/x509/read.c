@@ -265,19 +265,28 @@ static void move_to(struct kl_x509_chain *chain, X509 *certs[KL_CHAIN_MAX], size
     certs[to] = cert;
 }
 
-/* Moves each certificate's issuer directly after it, until an issuer is missing. */
+static bool has_expired(const X509 *cert)
+{
+    return X509_cmp_current_time(X509_get0_notAfter(cert)) < 0;
+}
+
+/* Moves each certificate's issuer directly after it, until an issuer is missing. Of several copies,
+ * it takes the first that has not expired, because GnuTLS tries no other. */
 static void follow(struct kl_x509_chain *chain, X509 *certs[KL_CHAIN_MAX])
 {
     for (size_t at = 1; at < chain->n; at++) {
-        size_t i = at;
+        size_t best = 0;
 
-        while (i < chain->n && X509_check_issued(certs[i], certs[at - 1]) != X509_V_OK) {
-            i++;
+        for (size_t i = at; i < chain->n; i++) {
+            if (X509_check_issued(certs[i], certs[at - 1]) == X509_V_OK &&
+                (best == 0 || (has_expired(certs[best]) && !has_expired(certs[i])))) {
+                best = i;
+            }
         }
-        if (i == chain->n) {
+        if (best == 0) {
             return;
         }
-        move_to(chain, certs, i, at);
+        move_to(chain, certs, best, at);
     }
 }
 

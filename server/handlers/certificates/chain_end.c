@@ -9,10 +9,15 @@ enum kl_status kl_chain_end(const struct kl_call *call, const struct kl_x509_cha
                             uint64_t *end_s)
 {
     struct kl_chain_limits limits;
-    const enum kl_status st = kl_issuance_limits(chain, call->calendar_ms / 1000, &limits);
+    enum kl_status st = kl_issuance_limits(chain, call->calendar_ms / 1000, &limits);
 
-    if (st == KL_OK) {
+    while (st == KL_OK) {
+        /* When an issuer ends, another copy of it may take over. */
         *end_s = limits.not_after_s == 0 ? 1 : limits.not_after_s;
+        st = kl_issuance_limits(chain, *end_s, &limits);
+        if (limits.not_before_s > *end_s || limits.not_after_s <= *end_s) {
+            break;
+        }
     }
     return st;
 }

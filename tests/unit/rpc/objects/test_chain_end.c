@@ -1,14 +1,22 @@
-/* Tests that the end of a chain is found for a certificate that was stored below level 20. */
+/* Tests how the end of a chain is found, also for a certificate that was stored below level 20. */
 #include "server/core/core.h"
 #include "server/core/level.h"
+#include "server/core/lifetime.h"
 #include "server/core/records/store_keys.h"
+#include "server/crypto/x509/certificate.h"
 #include "tests/unit/rpc/objects/lifetimes.h"
 
 #include <openssl/pem.h>
 
 enum { DAY_S = 86400, ISSUER_DAYS = 100, LEAF_DAYS = 300 };
 
-static void write_certificate(const char *name, EVP_PKEY *key, EVP_PKEY *signer, long days, BIO *to)
+/* The validity of a certificate, in days from now. */
+struct days {
+    long from, until;
+};
+
+static void write_certificate(const char *name, EVP_PKEY *key, EVP_PKEY *signer, struct days days,
+                              BIO *to)
 {
     X509 *cert = X509_new();
 
@@ -17,34 +25,51 @@ static void write_certificate(const char *name, EVP_PKEY *key, EVP_PKEY *signer,
                                      (const unsigned char *)name, -1, -1, 0) == 1);
     CHECK(X509_NAME_add_entry_by_txt(X509_get_issuer_name(cert), "CN", MBSTRING_ASC,
                                      (const unsigned char *)"root", -1, -1, 0) == 1);
-    CHECK(X509_gmtime_adj(X509_getm_notBefore(cert), 0) != NULL);
-    CHECK(X509_gmtime_adj(X509_getm_notAfter(cert), days * DAY_S) != NULL);
+    CHECK(X509_gmtime_adj(X509_getm_notBefore(cert), days.from * DAY_S) != NULL);
+    CHECK(X509_gmtime_adj(X509_getm_notAfter(cert), days.until * DAY_S) != NULL);
     CHECK(X509_sign(cert, signer, EVP_sha256()) > 0 && PEM_write_bio_X509(to, cert) == 1);
     X509_free(cert);
 }
 
-static void import_chain(struct fix *f)
+/* Returns a file with a key, n copies of its issuer, and its certificate. */
+static BIO *file_with(const struct days *copies, size_t n, struct kl_bytes *text)
 {
-    Kluis__V1__CertificateImportRequest req = KLUIS__V1__CERTIFICATE_IMPORT_REQUEST__INIT;
     EVP_PKEY *key = EVP_EC_gen("P-256"), *root = EVP_EC_gen("P-256");
     BIO *file = BIO_new(BIO_s_mem());
-    char *text = NULL;
+    char *start = NULL;
 
     CHECK(PEM_write_bio_PrivateKey(file, key, NULL, NULL, 0, NULL, NULL) == 1);
-    write_certificate("root", root, root, ISSUER_DAYS, file);
-    write_certificate("web", key, root, LEAF_DAYS, file);
-    req.vault = TEXT("vault");
-    req.name = TEXT("web");
-    req.file.len = (size_t)BIO_get_mem_data(file, &text);
-    req.file.data = (uint8_t *)text;
-    CHECK_OK(call_status(f, CERTIFICATES "Import", &req.base));
-    BIO_free(file);
+    for (size_t i = 0; i < n; i++) {
+        write_certificate("root", root, root, copies[i], file);
+    }
+    write_certificate("web", key, root, (struct days){0, LEAF_DAYS}, file);
+    text->len = (size_t)BIO_get_mem_data(file, &start);
+    text->ptr = (const uint8_t *)start;
     EVP_PKEY_free(key);
     EVP_PKEY_free(root);
+    return file;
 }
 
-/* Returns the end of the chain that a list of secrets shows. */
-static uint64_t listed_end_s(struct fix *f)
+static void import_with(struct fix *f, const struct days *copies, size_t n)
+{
+    Kluis__V1__CertificateImportRequest req = KLUIS__V1__CERTIFICATE_IMPORT_REQUEST__INIT;
+    struct kl_bytes text;
+    BIO *file = file_with(copies, n, &text);
+
+    req.vault = TEXT("vault");
+    req.name = TEXT("web");
+    req.file = (ProtobufCBinaryData){text.len, (uint8_t *)(uintptr_t)text.ptr};
+    CHECK_OK(call_status(f, CERTIFICATES "Import", &req.base));
+    BIO_free(file);
+}
+
+static void import_chain(struct fix *f)
+{
+    import_with(f, &(struct days){0, ISSUER_DAYS}, 1);
+}
+
+/* Returns the end of the chain that a list of secrets shows, and checks that it is in `days`. */
+static uint64_t listed_end_s(struct fix *f, long days)
 {
     Kluis__V1__SecretListRequest req = KLUIS__V1__SECRET_LIST_REQUEST__INIT;
     const Kluis__V1__Attributes *listed;
@@ -56,7 +81,7 @@ static uint64_t listed_end_s(struct fix *f)
     CHECK_OK(a.st);
     listed = ((Kluis__V1__SecretListResponse *)a.response)->secrets[0]->attributes;
     end_s = listed->chain_end_s;
-    CHECK_EQ((listed->expires_s - end_s) / DAY_S, LEAF_DAYS - ISSUER_DAYS);
+    CHECK_EQ((listed->expires_s - end_s) / DAY_S, LEAF_DAYS - days);
     answer_free(&a);
     return end_s;
 }
@@ -107,7 +132,7 @@ TEST(chain_end, is_listed_at_once_and_stored_from_level_20)
     uint64_t end_s;
 
     import_chain(f);
-    end_s = listed_end_s(f);
+    end_s = listed_end_s(f, ISSUER_DAYS);
     CHECK(read_chain(f) != KL_OK);
     check_schedule(f, end_s, false);
     fix_raise(f, 1, KL_LEVEL_20);
@@ -115,8 +140,73 @@ TEST(chain_end, is_listed_at_once_and_stored_from_level_20)
         CHECK_OK(read_chain(f));
         check_schedule(f, end_s, true);
     }
-    CHECK_EQ(listed_end_s(f), end_s);
+    CHECK_EQ(listed_end_s(f, ISSUER_DAYS), end_s);
     import_chain(f);
-    check_schedule(f, listed_end_s(f), true);
+    check_schedule(f, listed_end_s(f, ISSUER_DAYS), true);
     fix_free(f);
+}
+
+TEST(chain_end, follows_copies_of_an_issuer_until_a_gap)
+{
+    static const struct {
+        struct days copies[2];
+        long end;
+    } cases[] = {
+        {{{-9, 20}, {10, 200}}, 200},
+        {{{-9, 20}, {30, 200}}, 20},
+        {{{60, 200}, {-9, -3}}, -3},
+    };
+    struct fix *f = web_fixture(KL_LEVEL_20);
+
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        import_with(f, cases[i].copies, 2);
+        (void)listed_end_s(f, cases[i].end);
+    }
+    fix_free(f);
+}
+
+TEST(chain_end, is_notified_before_the_end_of_the_certificate)
+{
+    Kluis__Store__LifetimeAction action = KLUIS__STORE__LIFETIME_ACTION__INIT, *actions = &action;
+    Kluis__Store__LifetimePolicy policy = KLUIS__STORE__LIFETIME_POLICY__INIT;
+    Kluis__Store__ObjectRecord object = KLUIS__STORE__OBJECT_RECORD__INIT;
+    Kluis__Store__Attributes dates = KLUIS__STORE__ATTRIBUTES__INIT;
+    /* The end of the chain, and the notifications at 50% of a validity from 1000 to 2000. */
+    static const uint64_t cases[][4] = {
+        {1200, 1100, 1500}, {1800, 1400}, {900, 1500}, {2000, 1500}};
+    enum kl_lifetime_action due;
+
+    action.action = KL_LIFETIME_NOTIFY;
+    action.percent = 50;
+    policy.actions = &actions;
+    policy.n_actions = 1;
+    object.lifetime = &policy;
+    dates.not_before_s = 1000;
+    dates.expires_s = 2000;
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        const uint64_t *expected = cases[i];
+
+        object.chain_end_s = *expected;
+        object.noted_ms = 0;
+        do {
+            object.noted_ms = kl_lifetime_due(&object, &dates, KL_DAY_MS, &due);
+            CHECK_EQ(object.noted_ms, *++expected * 1000);
+        } while (*expected != 0);
+    }
+}
+
+TEST(chain_end, an_expired_copy_of_an_issuer_does_not_come_first)
+{
+    struct kl_x509_chain chain = {.n = 0};
+    struct kl_flaw flaw = {.field = ""};
+    struct kl_pkey *key = NULL;
+    struct kl_bytes text;
+    BIO *file = file_with((struct days[]){{-9, -3}, {-9, 20}, {-9, 200}}, 3, &text);
+    bool pkcs12;
+
+    CHECK_OK(kl_certificate_read(text, NULL, &key, &chain, &pkcs12, &flaw));
+    CHECK_EQ(chain.given[1], 1);
+    kl_chain_wipe(&chain);
+    kl_pkey_free(key);
+    BIO_free(file);
 }
