@@ -119,37 +119,75 @@ enum kl_status kl_issuance_check(const Kluis__Store__CertificatePolicy *policy, 
 
 /* ---- chains ---- */
 
-/* Ranks the certificates of one issuer: a chain may hold its old copies and cross-signatures. One
- * that is valid now comes first, then an expired one, and last one of the future. Among those, a
- * self-signed one comes first, and then the one that expires last. */
-static uint64_t rank_of(X509 *cert, uint64_t now_s)
+/* Also returns true for an issuer that may not sign certificates, so that the verification fails. */
+static bool is_issuer(X509 *issuer, X509 *below)
 {
-    const uint64_t until_s = kl_seconds_of(X509_get0_notAfter(cert));
-    const bool begun = kl_seconds_of(X509_get0_notBefore(cert)) <= now_s;
+    const int error = issuer == NULL || issuer == below || X509_self_signed(below, 0) == 1
+                          ? X509_V_ERR_UNSPECIFIED
+                          : X509_check_issued(issuer, below);
 
-    return (uint64_t)begun << 63 | (uint64_t)(begun && now_s < until_s) << 62 |
-           (uint64_t)(X509_self_signed(cert, 0) == 1) << 61 | until_s;
+    return error == X509_V_OK || error == X509_V_ERR_KEYUSAGE_NO_CERTSIGN;
 }
 
-/* Removes the best issuer of `below` from the certificates and returns it, or returns NULL. An
- * issuer that may not sign certificates is returned too, so that the verification fails. */
-static X509 *take_issuer(X509 *certs[KL_CHAIN_MAX], X509 *below, uint64_t now_s)
+static bool has_begun(const X509 *cert, uint64_t now_s)
 {
-    X509 **best = NULL;
-    X509 *issuer = NULL;
+    return kl_seconds_of(X509_get0_notBefore(cert)) <= now_s;
+}
 
-    for (X509 **at = certs; X509_self_signed(below, 0) != 1 && at < certs + KL_CHAIN_MAX; at++) {
-        const int error = *at == NULL ? X509_V_ERR_UNSPECIFIED : X509_check_issued(*at, below);
+/* Finds until when each certificate is valid together with the best of its issuers. */
+static void find_ends(X509 *const *certs, size_t n, uint64_t now_s, uint64_t *ends_s)
+{
+    bool changed = true;
 
-        if ((error == X509_V_OK || error == X509_V_ERR_KEYUSAGE_NO_CERTSIGN) &&
-            (best == NULL || rank_of(*at, now_s) > rank_of(*best, now_s))) {
-            best = at;
+    for (size_t i = 0; i < n; i++) {
+        ends_s[i] = kl_seconds_of(X509_get0_notAfter(certs[i]));
+    }
+    while (changed) {
+        changed = false;
+        for (size_t i = 1; i < n; i++) {
+            uint64_t best_s = 0;
+
+            for (size_t k = 1; k < n; k++) {
+                if (ends_s[k] > best_s && is_issuer(certs[k], certs[i]) &&
+                    has_begun(certs[k], now_s)) {
+                    best_s = ends_s[k];
+                }
+            }
+            if (best_s != 0 && best_s < ends_s[i]) {
+                ends_s[i] = best_s;
+                changed = true;
+            }
         }
     }
-    if (best != NULL) {
-        issuer = *best;
-        *best = NULL;
+}
+
+/* Ranks the certificates of one issuer: a chain may hold its old copies and cross-signatures. One
+ * that is valid now comes first, then an expired one, and last one of the future. Among those, a
+ * self-signed one comes first, and then the one that ends last. */
+static uint64_t rank_of(X509 *cert, uint64_t end_s, uint64_t now_s)
+{
+    const bool begun = has_begun(cert, now_s);
+
+    return (uint64_t)begun << 63 | (uint64_t)(begun && now_s < end_s) << 62 |
+           (uint64_t)(X509_self_signed(cert, 0) == 1) << 61 | end_s;
+}
+
+/* Removes the best issuer of `below` from the certificates and returns it, or returns NULL. */
+static X509 *take_issuer(X509 *certs[KL_CHAIN_MAX], const uint64_t *ends_s, X509 *below,
+                         uint64_t now_s)
+{
+    size_t best = 0;
+    X509 *issuer;
+
+    for (size_t i = 1; i < KL_CHAIN_MAX; i++) {
+        if (is_issuer(certs[i], below) &&
+            (best == 0 ||
+             rank_of(certs[i], ends_s[i], now_s) > rank_of(certs[best], ends_s[best], now_s))) {
+            best = i;
+        }
     }
+    issuer = certs[best];
+    certs[best] = NULL;
     return issuer;
 }
 
@@ -168,9 +206,11 @@ static STACK_OF(X509) * path_of(const struct kl_x509_chain *chain, uint64_t now_
         ok = certs[i] != NULL;
     }
     if (ok) {
+        uint64_t ends_s[KL_CHAIN_MAX] = {0};
         X509 *cert = certs[0];
 
-        for (certs[0] = NULL; cert != NULL; cert = take_issuer(certs, cert, now_s)) {
+        find_ends(certs, chain->n, now_s, ends_s);
+        for (certs[0] = NULL; cert != NULL; cert = take_issuer(certs, ends_s, cert, now_s)) {
             (void)sk_X509_push(path, cert); /* It cannot fail, because the room is reserved. */
         }
     } else {

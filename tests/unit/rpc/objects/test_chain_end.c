@@ -15,8 +15,8 @@ struct days {
     long from, until;
 };
 
-static void write_certificate(const char *name, EVP_PKEY *key, EVP_PKEY *signer, struct days days,
-                              BIO *to)
+static void write_certificate(const char *name, EVP_PKEY *key, const char *issuer, EVP_PKEY *signer,
+                              struct days days, BIO *to)
 {
     X509 *cert = X509_new();
 
@@ -24,7 +24,7 @@ static void write_certificate(const char *name, EVP_PKEY *key, EVP_PKEY *signer,
     CHECK(X509_NAME_add_entry_by_txt(X509_get_subject_name(cert), "CN", MBSTRING_ASC,
                                      (const unsigned char *)name, -1, -1, 0) == 1);
     CHECK(X509_NAME_add_entry_by_txt(X509_get_issuer_name(cert), "CN", MBSTRING_ASC,
-                                     (const unsigned char *)"root", -1, -1, 0) == 1);
+                                     (const unsigned char *)issuer, -1, -1, 0) == 1);
     CHECK(X509_gmtime_adj(X509_getm_notBefore(cert), days.from * DAY_S) != NULL);
     CHECK(X509_gmtime_adj(X509_getm_notAfter(cert), days.until * DAY_S) != NULL);
     CHECK(X509_sign(cert, signer, EVP_sha256()) > 0 && PEM_write_bio_X509(to, cert) == 1);
@@ -40,9 +40,9 @@ static BIO *file_with(const struct days *copies, size_t n, struct kl_bytes *text
 
     CHECK(PEM_write_bio_PrivateKey(file, key, NULL, NULL, 0, NULL, NULL) == 1);
     for (size_t i = 0; i < n; i++) {
-        write_certificate("root", root, root, copies[i], file);
+        write_certificate("root", root, "root", root, copies[i], file);
     }
-    write_certificate("web", key, root, (struct days){0, LEAF_DAYS}, file);
+    write_certificate("web", key, "root", root, (struct days){0, LEAF_DAYS}, file);
     text->len = (size_t)BIO_get_mem_data(file, &start);
     text->ptr = (const uint8_t *)start;
     EVP_PKEY_free(key);
@@ -209,4 +209,28 @@ TEST(chain_end, an_expired_copy_of_an_issuer_does_not_come_first)
     kl_chain_wipe(&chain);
     kl_pkey_free(key);
     BIO_free(file);
+}
+
+TEST(chain_end, ignores_a_copy_under_an_expired_root)
+{
+    EVP_PKEY *key = EVP_EC_gen("P-256"); /* The signatures are not checked. */
+    struct kl_x509_chain chain = {.n = 0};
+    struct kl_flaw flaw = {.field = ""};
+    struct kl_chain_limits limits;
+    BIO *file = BIO_new(BIO_s_mem());
+    const uint64_t now_s = (uint64_t)time(NULL);
+    char *text = NULL;
+    long n;
+
+    write_certificate("web", key, "issuing", key, (struct days){-9, 300}, file);
+    write_certificate("issuing", key, "old", key, (struct days){-9, 900}, file);
+    write_certificate("issuing", key, "new", key, (struct days){-9, 200}, file);
+    write_certificate("old", key, "old", key, (struct days){-9, -3}, file);
+    n = BIO_get_mem_data(file, &text);
+    CHECK_OK(kl_chain_read(kl_bytes_of(text, (size_t)n), &chain, &flaw));
+    CHECK_OK(kl_issuance_limits(&chain, now_s, &limits));
+    CHECK_EQ((limits.not_after_s - now_s) / DAY_S, 200);
+    kl_chain_wipe(&chain);
+    BIO_free(file);
+    EVP_PKEY_free(key);
 }
