@@ -70,6 +70,9 @@ struct kluis_certificate {
     /* Only kluis_certificate_restore() sets this. If it is false for a CA, the CA may lack
      * revocations. */
     bool revocations_kept;
+    /* `policy` comes from a node before release 0.20, which ignores the flags for policies in
+     * kluis_options.h. */
+    bool from_old_node;
 };
 /* A signing request that waits for its signed certificate. A completed request has only vault,
  * name, issuer, status and id, which is then the certificate's version. */

@@ -196,6 +196,11 @@ struct kluis_rotation_policy {
     uint64_t updated_ms;
 };
 
+/* Returns true if the current version of the key has no expiry, so that no action with
+ * before_expiry runs. The library must have returned the policy. Nodes before release 0.20 give
+ * false. Never blocks. */
+KLUIS_API bool kluis_rotation_policy_lacks_expiry(const struct kluis_rotation_policy *policy);
+
 /* Wipes and frees a rotation policy that the library returned. Accepts NULL. */
 KLUIS_API void kluis_rotation_policy_free(struct kluis_rotation_policy *policy);
 

@@ -60,10 +60,33 @@ KLUIS_API enum kluis_status kluis_open_with(const struct kluis_open_options *opt
  * kluis_certificate_restore_ex() undo later withdrawals in a CA: its revocations, the DNS names of
  * its issuers, and the keys that it knows to be compromised. */
 #define KLUIS_CALL_WITH_ACCESS UINT64_C(4096)
-/* Keeps a certificate non-exportable, whatever the given policy says. Without a policy,
- * kluis_certificate_import_ex() also keeps the stored issuer, lifetime actions, content type and
- * reuse of the key. Nodes before release 0.20 ignore this flag. */
-#define KLUIS_CALL_KEEP_POLICY UINT64_C(8192)
+/* Makes kluis_key_import_ex() work like kluis_key_import_hsm(). */
+#define KLUIS_CALL_HSM UINT64_C(0x2000)
+/* Makes kluis_key_import_ex() work like kluis_key_import_byok(). */
+#define KLUIS_CALL_BYOK UINT64_C(0x4000)
+
+/* Nodes before release 0.20 ignore the remaining flags. To protect a new version on such a node,
+ * also read the current settings and give them in the call. */
+
+/* Keeps a certificate non-exportable, whatever the given policy says. */
+#define KLUIS_CALL_KEEP_NOT_EXPORTABLE UINT64_C(0x8000)
+/* Makes kluis_certificate_import_ex() keep the stored issuer, lifetime actions, content type,
+ * protection and reuse of the key. Only a node that ignores the flag uses the given policy.
+ * For kluis_certificate_set_policy_ex(), the policy is a changed copy of the stored one: empty
+ * `ekus` stay empty, and an outdated updated_ms gives KLUIS_CONDITION_FAILED. */
+#define KLUIS_CALL_KEEP_POLICY UINT64_C(0x10000)
+/* Refuses a policy that names a new issuer which does not exist. An import stores the policy's key
+ * type, size and curve for future versions, instead of those of the file. */
+#define KLUIS_CALL_STRICT_POLICY UINT64_C(0x20000)
+/* Puts a new version of a key into the HSM if the current version is there. */
+#define KLUIS_CALL_KEEP_HSM UINT64_C(0x40000)
+/* Permits a new version of a key only the operations that the current version and an imported file
+ * also permit. A current version with all operations of its type sets no limit. */
+#define KLUIS_CALL_KEEP_OPERATIONS UINT64_C(0x80000)
+/* Gives a new version of a key the current type. options->type is for a first version. */
+#define KLUIS_CALL_KEEP_TYPE UINT64_C(0x100000)
+/* Makes the current size and curve of a key the defaults for a new version of the same type. */
+#define KLUIS_CALL_KEEP_SIZE UINT64_C(0x200000)
 
 /*
  * The options of one call, which the functions below and the asynchronous key operations take as
@@ -119,6 +142,23 @@ KLUIS_API enum kluis_status kluis_key_get_ex(struct kluis_client *client, const 
                                              const struct kluis_call_options *call,
                                              uint32_t timeout_ms, struct kluis_key **out);
 
+/* Works like kluis_key_create(). Accepts KLUIS_CALL_KEEP_HSM, KLUIS_CALL_KEEP_OPERATIONS,
+ * KLUIS_CALL_KEEP_TYPE and KLUIS_CALL_KEEP_SIZE. */
+KLUIS_API enum kluis_status kluis_key_create_ex(struct kluis_client *client, const char *vault,
+                                                const char *name,
+                                                const struct kluis_key_options *options,
+                                                const struct kluis_call_options *call,
+                                                uint32_t timeout_ms, struct kluis_key **out);
+
+/* Works like kluis_key_import_checked(). Accepts KLUIS_CALL_HSM, KLUIS_CALL_BYOK,
+ * KLUIS_CALL_KEEP_HSM and KLUIS_CALL_KEEP_OPERATIONS. */
+KLUIS_API enum kluis_status kluis_key_import_ex(struct kluis_client *client, const char *vault,
+                                                const char *name, const void *file, size_t file_len,
+                                                const char *password,
+                                                const struct kluis_key_options *options,
+                                                const struct kluis_call_options *call,
+                                                uint32_t timeout_ms, struct kluis_key **out);
+
 /* Works like kluis_certificate_get(). Accepts `read`. */
 KLUIS_API enum kluis_status kluis_certificate_get_ex(struct kluis_client *client, const char *vault,
                                                      const char *name, const char *version,
@@ -132,8 +172,8 @@ kluis_certificate_list_ex(struct kluis_client *client, const char *vault, uint32
                           const char *token, const struct kluis_call_options *call,
                           uint32_t timeout_ms, struct kluis_certificate_list **out);
 
-/* Works like kluis_certificate_create_with(). Accepts KLUIS_CALL_KEEP_POLICY, and KLUIS_CALL_CA
- * together with a policy. */
+/* Works like kluis_certificate_create_with(). Accepts KLUIS_CALL_KEEP_NOT_EXPORTABLE,
+ * KLUIS_CALL_STRICT_POLICY, and KLUIS_CALL_CA together with a policy. */
 KLUIS_API enum kluis_status kluis_certificate_create_ex(
     struct kluis_client *client, const char *vault, const char *name,
     const struct kluis_certificate_policy *policy, const struct kluis_policy_extras *more,
@@ -141,17 +181,17 @@ KLUIS_API enum kluis_status kluis_certificate_create_ex(
     uint32_t timeout_ms, struct kluis_certificate **certificate,
     struct kluis_certificate_request **request);
 
-/* Works like kluis_certificate_import_with(). Accepts KLUIS_CALL_KEEP_POLICY. It also accepts
- * KLUIS_CALL_CA, together with a policy, but that flag has no effect: an imported certificate is
- * never a CA that issuers can use. */
+/* Works like kluis_certificate_import_with(). Accepts KLUIS_CALL_KEEP_POLICY and the flags of
+ * kluis_certificate_create_ex(). KLUIS_CALL_CA has no effect: an imported certificate is never a CA
+ * that issuers can use. */
 KLUIS_API enum kluis_status kluis_certificate_import_ex(
     struct kluis_client *client, const char *vault, const char *name, const void *file,
     size_t file_len, const char *password, const struct kluis_certificate_policy *policy,
     const struct kluis_policy_extras *more, const struct kluis_certificate_options *options,
     const struct kluis_call_options *call, uint32_t timeout_ms, struct kluis_certificate **out);
 
-/* Works like kluis_certificate_set_policy_with(). Accepts KLUIS_CALL_CA and
- * KLUIS_CALL_KEEP_POLICY. */
+/* Works like kluis_certificate_set_policy_with(). Accepts KLUIS_CALL_KEEP_POLICY and the flags
+ * of kluis_certificate_create_ex(). */
 KLUIS_API enum kluis_status
 kluis_certificate_set_policy_ex(struct kluis_client *client, const char *vault, const char *name,
                                 const struct kluis_certificate_policy *policy,

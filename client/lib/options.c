@@ -16,7 +16,9 @@ enum { STRUCT_SIZE_MAX = 4096 }; /* A larger size is taken for an uninitialized 
 #define CALL_FLAGS                                                                                 \
     (KLUIS_CALL_INCLUDE_PENDING | KLUIS_CALL_DELETE_COMPLETED | KLUIS_CALL_REPLACE_IP_RULES |      \
      KLUIS_CALL_CA | KLUIS_CALL_REMOVE_IP_RULES | KLUIS_CALL_IF_MISSING | KLUIS_CALL_WITH_ACCESS | \
-     KLUIS_CALL_KEEP_POLICY)
+     KLUIS_CALL_HSM | KLUIS_CALL_BYOK | KLUIS_CALL_KEEP_NOT_EXPORTABLE | KLUIS_CALL_KEEP_POLICY |  \
+     KLUIS_CALL_STRICT_POLICY | KLUIS_CALL_KEEP_HSM | KLUIS_CALL_KEEP_OPERATIONS |                 \
+     KLUIS_CALL_KEEP_TYPE | KLUIS_CALL_KEEP_SIZE)
 
 static _Thread_local struct kluis_call_options next;    /* for this thread's next call */
 static _Thread_local struct kluis_call_options current; /* for the call in progress */

@@ -5,12 +5,15 @@ then its feature level is raised. No command may fail, and a withdrawal must hol
 import contextlib
 import http.client
 import itertools
+import json
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from urllib.parse import urlsplit
 
 from releases import LAST, Release, install, upgrade
+from signing import sign
 from three_nodes import NODES, STEADY_LEADER, Cluster, run, until
 
 PAUSE_S = 0.3
@@ -120,6 +123,38 @@ def check_audit_pages(cluster):
         path = f"{link.path}?{link.query}"
 
 
+def check_new_versions(cluster):
+    """A new version keeps its protection, although old nodes ignore the flags for that."""
+    def policy(name):
+        kept = cluster.kluis(f"certificate show --vault-name pki --name {name}")["policy"]
+        return kept["keyProperties"]["exportable"], kept["lifetimeActions"][0]["trigger"]["daysBeforeExpiry"]
+
+    def add(words, name, env=None):
+        return cluster.attempt(f"certificate {words} --vault-name pki --name {name}", env).returncode
+
+    cluster.kluis("vault create --name pki")
+    sign("root", "root")
+    for name in "www", "root":
+        Path(f"{name}.pem").write_text(sign(name, "root") + Path(f"{name}.key").read_text())
+    for name, exportable in ("closed", False), ("silent", None):
+        Path(f"{name}.json").write_text(json.dumps({
+            "key_props": {"kty": "EC", "exportable": exportable}, "x509_props": {"subject": "CN=www"},
+            "lifetime_actions": [{"action": "AutoRenew", "trigger": {"days_before_expiry": 9}}]}))
+    for words, code in (("create -p closed.json", 0), ("create -p silent.json", 0), ("import -f root.pem", 10),
+                        ("import -f www.pem", 0), ("import -f root.pem -p silent.json", 0)):
+        assert (add(words, "kept"), policy("kept")) == (code, (False, 9)), words
+
+    job = cluster.kluis("principal create --name importer")
+    cluster.kluis("vault set-policy --name pki --spn importer --certificate-permissions import")
+    env = dict(cluster.env, KLUIS_TOKEN_FILE="", KLUIS_CLIENT_ID=job["appId"], KLUIS_CLIENT_SECRET=job["password"])
+    until("the first login", lambda: cluster.access_token(job, 1))
+    assert (add("import -f www.pem", "first", env), add("import -f www.pem", "kept", env)) == (0, 10)
+
+    for options in "--kty EC --curve P-384 --ops sign", "":
+        key = cluster.kluis(f"key create --vault-name pki --name key {options}")["key"]
+        assert (key["crv"], key["keyOps"]) == ("P-384", ["sign"]), key
+
+
 def main():
     old = Release(LAST)
     with Cluster(*sys.argv[1:3]) as cluster:
@@ -137,6 +172,7 @@ def main():
         cluster.kluis("vault create --name team --enable-rbac-authorization")
         cluster.kluis("secret set --vault-name team --name db --value x")
         reader = cluster.kluis("principal create --name reader")
+        check_new_versions(cluster)
         load = Load(cluster, {"old": old.kluis, "new": cluster.kluis_path})
         with load.running():
             install(cluster, new, 1)

@@ -10,9 +10,13 @@
 #include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 
-#include <string.h>
+#include "common/key_types.h"
 
-enum { THUMBPRINT_LEN = 20 };
+#include <openssl/x509.h>
+#include <string.h>
+#include <strings.h>
+
+enum { THUMBPRINT_LEN = 20, DAY_S = 86400, MEAN_MONTH_S = 2629746 };
 
 static const struct kl_cli_column one[] = {
     {"Name", "name"},
@@ -335,11 +339,13 @@ static struct kluis_certificate_options options_of(const struct kl_cli *cli)
     };
 }
 
-/* Returns the completed operation of a self-signed certificate, which needs no pending request. */
+/* Returns the completed operation of a certificate that kluis signed, which needs no request. */
 static json_t *completed_json(const struct kluis_certificate *certificate)
 {
-    json_t *out = operation_json(certificate->vault, certificate->name, json_string("Self"),
-                                 certificate->policy);
+    json_t *out = operation_json(
+        certificate->vault, certificate->name,
+        kl_cli_text(certificate->policy == NULL ? NULL : certificate->policy->issuer),
+        certificate->policy);
 
     kl_cli_put(out, "cancellationRequested", json_false());
     kl_cli_put(out, "csr", json_null());
@@ -381,6 +387,111 @@ static void check_names_kept(struct kl_cli *cli, const struct kluis_policy_extra
     }
 }
 
+/* The stored policy. Nodes of release 0.19 ignore the flags that keep its settings, so the request
+ * repeats those settings. */
+struct kept {
+    struct kluis_certificate_policy *stored; /* NULL for a first version, or if `forbidden` */
+    bool forbidden;
+    struct kluis_certificate_policy for_import;
+};
+
+/* Adds to *policy what the flags of the call keep. Returns an exit code. Free kept->stored. */
+static int repeat_kept(struct kl_cli *cli, const struct kluis_call_options *call,
+                       struct kluis_certificate_policy **policy, struct kept *kept)
+{
+    const struct kluis_certificate_policy *stored;
+    enum kluis_status st;
+
+    if ((call->flags & (KLUIS_CALL_KEEP_POLICY | KLUIS_CALL_KEEP_NOT_EXPORTABLE)) == 0) {
+        return KL_CLI_OK;
+    }
+    st = kluis_certificate_get_policy(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), 0,
+                                      &kept->stored);
+    kept->forbidden = st == KLUIS_FORBIDDEN;
+    if (st != KLUIS_OK) {
+        return st == KLUIS_NOT_FOUND || kept->forbidden ? KL_CLI_OK : kl_cli_failed(cli, st);
+    }
+    stored = kept->stored;
+    if (*policy == NULL) {
+        kept->for_import = (struct kluis_certificate_policy){
+            /* A renewal must not replace the certificate of a CA with a self-signed one. */
+            .issuer = strcasecmp(stored->issuer, "Self") == 0 ? NULL : stored->issuer,
+            .reuse_key = stored->reuse_key,
+            .content_type = stored->content_type,
+            .certificate_type = stored->certificate_type,
+            .transparency = stored->transparency,
+            .actions = stored->actions,
+            .actions_n = stored->actions_n,
+        };
+        *policy = &kept->for_import;
+    }
+    (*policy)->not_exportable = stored->not_exportable;
+    return KL_CLI_OK;
+}
+
+static bool is_self_issued(const struct kluis_certificate *c)
+{
+    const uint8_t *p = c->der;
+    X509 *x = d2i_X509(NULL, &p, (long)c->der_len);
+    const bool self =
+        x != NULL && X509_NAME_cmp(X509_get_subject_name(x), X509_get_issuer_name(x)) == 0;
+
+    X509_free(x);
+    return self;
+}
+
+static bool has_other_key(const struct kluis_certificate_policy *is,
+                          const struct kluis_certificate_policy *sent)
+{
+    return (sent->key_type != NULL && sent->key_type[0] != '\0' &&
+            strcasecmp(sent->key_type, is->key_type) != 0) ||
+           (sent->key_size != 0 && is->key_size != 0 && sent->key_size != is->key_size) ||
+           (sent->curve != NULL && sent->curve[0] != '\0' &&
+            kl_key_curve_of(sent->curve) != kl_key_curve_of(is->curve));
+}
+
+/* Reports what a node of release 0.19 has not kept. `sent` and `c` may be NULL. */
+static void check_kept(struct kl_cli *cli, const struct kept *kept,
+                       const struct kluis_certificate_policy *sent,
+                       const struct kluis_certificate *c)
+{
+    if (c == NULL || !c->from_old_node) {
+        return;
+    }
+    if (kept->forbidden && c->policy->created_ms != c->policy->updated_ms &&
+        !c->policy->not_exportable) {
+        kl_cli_fall_short(
+            cli, "the new version is exportable, whatever the earlier one was: the node runs an "
+                 "earlier release, and the caller may not read the policy; grant "
+                 "certificates/get, or give --policy with exportable");
+    } else if (sent == &kept->for_import && sent->issuer == NULL && is_self_issued(c)) {
+        kl_cli_fall_short(
+            cli, "the issuer is now Unknown instead of Self, because the node runs an earlier "
+                 "release; change it back with kluis certificate set-attributes --policy");
+    } else if (sent != NULL && has_other_key(c->policy, sent)) {
+        kl_cli_fall_short(
+            cli, "--policy: the key properties are those of the file, because the node runs an "
+                 "earlier release; set them with kluis certificate set-attributes --policy");
+    }
+}
+
+/* Reports a shortfall if an internal issuer has shortened the validity that --validity asked for. */
+static void check_validity(struct kl_cli *cli, const struct kluis_certificate *c)
+{
+    const uint64_t months = cli->args.number[KL_OPT_VALIDITY];
+
+    /* Any run of months is at most three days shorter than as many mean months. */
+    if (c != NULL && c->policy != NULL && strcasecmp(c->policy->issuer, "Self") != 0 &&
+        c->expires_s + 4 * DAY_S < c->not_before_s + months * MEAN_MONTH_S) {
+        kl_cli_fall_short(
+            cli,
+            "--validity: the certificate was created, but is valid for only %llu days, because of "
+            "the "
+            "issuer's maximum lifetime or the expiry of its CA; see kluis certificate issuer show",
+            (unsigned long long)((c->expires_s - c->not_before_s) / DAY_S));
+    }
+}
+
 int kl_cli_certificate_create(struct kl_cli *cli)
 {
     const struct kluis_certificate_options options = options_of(cli);
@@ -389,6 +500,7 @@ int kl_cli_certificate_create(struct kl_cli *cli)
     struct kluis_call_options call = {.size = sizeof call};
     struct kluis_certificate_request *request = NULL;
     struct kluis_certificate *certificate = NULL;
+    struct kept kept = {.stored = NULL};
     enum kluis_status st;
     int code = KL_CLI_OK;
 
@@ -399,6 +511,7 @@ int kl_cli_certificate_create(struct kl_cli *cli)
             cli, KL_CLI_USAGE,
             "--validity requires --policy, because it overrides the validity in that policy");
     }
+    code = code == KL_CLI_OK ? repeat_kept(cli, &call, &policy, &kept) : code;
     if (code != KL_CLI_OK) {
         return code;
     }
@@ -411,11 +524,14 @@ int kl_cli_certificate_create(struct kl_cli *cli)
         code = kl_cli_failed(cli, st);
     } else {
         check_names_kept(cli, &extras);
+        check_kept(cli, &kept, policy, certificate);
+        check_validity(cli, certificate);
         code = kl_cli_print(cli,
                             certificate == NULL ? request_json(cli, request, policy)
                                                 : completed_json(certificate),
                             KL_CLI_COLUMNS(request_columns));
     }
+    kluis_certificate_policy_free(kept.stored);
     kluis_certificate_request_free(request);
     kluis_certificate_free(certificate);
     return code;
@@ -428,6 +544,7 @@ int kl_cli_certificate_import(struct kl_cli *cli)
     struct kluis_policy_extras extras = {0};
     struct kluis_call_options call = {.size = sizeof call, .flags = KLUIS_CALL_KEEP_POLICY};
     struct kluis_certificate *certificate = NULL;
+    struct kept kept = {.stored = NULL};
     const char *password = NULL;
     struct kl_bytes pem;
     uint8_t *file = NULL;
@@ -442,6 +559,7 @@ int kl_cli_certificate_import(struct kl_cli *cli)
         code = kl_cli_read(cli, cli->args.text[KL_OPT_FILE], KL_KEY_FILE_MAX, "certificate", &file,
                            &n);
     }
+    code = code == KL_CLI_OK ? repeat_kept(cli, &call, &policy, &kept) : code;
     if (code != KL_CLI_OK) {
         return code;
     }
@@ -451,7 +569,9 @@ int kl_cli_certificate_import(struct kl_cli *cli)
                                      0, &certificate);
     if (st == KLUIS_OK) {
         check_names_kept(cli, &extras);
+        check_kept(cli, &kept, policy, certificate);
     }
+    kluis_certificate_policy_free(kept.stored);
     return finish(cli, st, certificate);
 }
 
@@ -488,38 +608,54 @@ int kl_cli_certificate_show(struct kl_cli *cli)
     return finish(cli, st, certificate);
 }
 
-/* Replaces the policy, which cannot change preserveCertOrder. Returns an exit code. */
-static int set_policy(struct kl_cli *cli)
+/* Applies --policy to the stored policy. If `order_known`, that has the certificate's
+ * preserveCertOrder, which cannot change here. Returns an exit code. */
+static int change_policy(struct kl_cli *cli, const struct kluis_certificate_policy *stored,
+                         bool order_known)
 {
-    const char *vault = kl_cli_vault_of(cli);
-    const char *name = kl_cli_name_of(cli);
     struct kluis_certificate_policy *policy = NULL;
-    struct kluis_policy_extras extras = {0};
-    struct kluis_call_options call = {.size = sizeof call};
-    struct kluis_certificate *now = NULL;
-    enum kluis_status st = kluis_certificate_get(cli->client, vault, name, NULL, 0, &now);
-    /* A pending certificate is not found. The command reports any failure of its last read. */
-    const bool known = st == KLUIS_OK && now->policy != NULL;
-    const bool preserved = known && kluis_certificate_policy_extras(now->policy)->preserve_order;
-    int code;
+    struct kluis_policy_extras extras;
+    struct kluis_call_options call;
+    enum kluis_status st;
+    const int code =
+        kl_cli_certificate_policy_change(cli, KL_OPT_POLICY, stored, &policy, &extras, &call);
 
-    kluis_certificate_free(now);
-    extras.preserve_order = preserved;
-    code = kl_cli_certificate_policy(cli, KL_OPT_POLICY, &policy, &extras, &call);
     if (code != KL_CLI_OK) {
         return code;
     }
-    if (known && extras.preserve_order != preserved) {
+    if (order_known &&
+        extras.preserve_order != kluis_certificate_policy_extras(stored)->preserve_order) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
                                "--policy: preserveCertOrder changes only with certificate create "
                                "or certificate import; remove it from the policy");
     }
-    st = kluis_certificate_set_policy_ex(cli->client, vault, name, policy, &extras, &call, 0, NULL);
+    st = kluis_certificate_set_policy_ex(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli),
+                                         policy, &extras, &call, 0, NULL);
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
     check_names_kept(cli, &extras);
     return KL_CLI_OK;
+}
+
+static int set_policy(struct kl_cli *cli)
+{
+    const char *vault = kl_cli_vault_of(cli);
+    const char *name = kl_cli_name_of(cli);
+    struct kluis_certificate_policy *pending = NULL;
+    struct kluis_certificate *now = NULL;
+    enum kluis_status st = kluis_certificate_get(cli->client, vault, name, NULL, 0, &now);
+    const bool issued = st == KLUIS_OK && now->policy != NULL;
+    int code;
+
+    if (!issued && (st == KLUIS_OK || st == KLUIS_NOT_FOUND)) {
+        st = kluis_certificate_get_policy(cli->client, vault, name, 0, &pending);
+    }
+    code = st == KLUIS_OK ? change_policy(cli, issued ? now->policy : pending, issued)
+                          : kl_cli_failed(cli, st);
+    kluis_certificate_policy_free(pending);
+    kluis_certificate_free(now);
+    return code;
 }
 
 int kl_cli_certificate_set_attributes(struct kl_cli *cli)

@@ -10,8 +10,11 @@
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
 
+#include "common/json_reader.h"
 #include "common/key_types.h"
 
+#include <fnmatch.h>
+#include <limits.h>
 #include <string.h>
 
 static const struct kl_cli_column one[] = {
@@ -156,6 +159,20 @@ static struct kluis_key_options options_of(struct kl_cli *cli)
     };
 }
 
+/* Returns the flags with which a new version is no weaker than the current one, unless an option
+ * says so. `generated` is false for an import, whose file decides the type. */
+static struct kluis_call_options keep_flags(const struct kl_cli *cli, bool generated)
+{
+    const bool *given = cli->args.given;
+
+    return (struct kluis_call_options){
+        .size = sizeof(struct kluis_call_options),
+        .flags = (given[KL_OPT_PROTECTION] ? 0 : KLUIS_CALL_KEEP_HSM) |
+                 (given[KL_OPT_OPS] ? 0 : KLUIS_CALL_KEEP_OPERATIONS) |
+                 (generated && !given[KL_OPT_KTY] ? KLUIS_CALL_KEEP_TYPE : 0) |
+                 (generated ? KLUIS_CALL_KEEP_SIZE : 0)};
+}
+
 /* Gives a new version the operations of the current one, if those are restricted. */
 static void keep_operations(struct kl_cli *cli, const struct kluis_key *current,
                             enum kl_key_type type, struct kluis_key_options *options)
@@ -173,8 +190,8 @@ static void keep_operations(struct kl_cli *cli, const struct kluis_key *current,
     }
 }
 
-/* Reads the options of a new version, which is no weaker than the current one unless an option says
- * so. `generated` is false for an import, whose file decides the type. Returns an exit code. */
+/* Reads the options of a new version. Nodes of release 0.19 ignore keep_flags(), so the options
+ * repeat what those keep, if the caller may read the key. Returns an exit code. */
 static int new_version_options(struct kl_cli *cli, bool generated, struct kluis_key_options *out)
 {
     const bool *given = cli->args.given;
@@ -190,16 +207,16 @@ static int new_version_options(struct kl_cli *cli, bool generated, struct kluis_
     }
     type = kl_key_type_of(current->type, &hsm);
     (void)kl_key_type_of(out->type, &told_hsm);
-    if (generated && !given[KL_OPT_KTY]) {
+    /* With a size, such a node makes an RSA key as it always has. A newer one refuses. */
+    if (generated && !given[KL_OPT_KTY] && !(type == KL_KEY_EC && given[KL_OPT_SIZE])) {
         out->type = told_hsm ? kl_key_hsm_type_name(type) : kl_key_type_name(type);
     }
     if (hsm && !given[KL_OPT_PROTECTION]) {
         out->type = in_hsm(cli, out->type);
     }
-    if (generated && kl_key_type_of(out->type, &hsm) == type && !given[KL_OPT_SIZE] &&
-        !given[KL_OPT_CURVE]) {
-        out->bits = type == KL_KEY_EC ? 0 : current->bits;
-        out->curve = type == KL_KEY_EC ? kl_cli_strdup(cli, current->curve) : NULL;
+    if (generated && kl_key_type_of(out->type, &hsm) == type) {
+        out->bits = out->bits == 0 && type != KL_KEY_EC ? current->bits : out->bits;
+        out->curve = given[KL_OPT_CURVE] ? out->curve : kl_cli_strdup(cli, current->curve);
     }
     keep_operations(cli, current, type, out);
     kluis_key_free(current);
@@ -208,6 +225,7 @@ static int new_version_options(struct kl_cli *cli, bool generated, struct kluis_
 
 int kl_cli_key_create(struct kl_cli *cli)
 {
+    const struct kluis_call_options call = keep_flags(cli, true);
     struct kluis_key_options options;
     struct kluis_key *key = NULL;
     enum kluis_status st;
@@ -216,8 +234,8 @@ int kl_cli_key_create(struct kl_cli *cli)
     if (code != KL_CLI_OK) {
         return code;
     }
-    st =
-        kluis_key_create(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), &options, 0, &key);
+    st = kluis_key_create_ex(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), &options,
+                             &call, 0, &key);
     return finish(cli, st, key);
 }
 
@@ -230,17 +248,46 @@ static bool is_as_given(const struct kluis_key_options *given, const struct klui
            (given->curve == NULL || kl_key_curve_of(given->curve) == kl_key_curve_of(key->curve));
 }
 
-/* Narrows the operations that a new version inherits to the key_ops of a JSON Web Key, if it has
- * any. Returns an exit code. */
+/* Returns the operations for which the member `use` or `alg` of a JSON Web Key is meant (RFC 7517,
+ * 4.2 and RFC 7518, 3.1, 4.1 and 5.1), or all if it is empty. */
+static uint32_t operations_meant(const json_t *member)
+{
+    enum { SIGNS = KL_KEY_SIGN | KL_KEY_VERIFY, CRYPTS = KL_KEY_OPERATIONS & ~SIGNS };
+    static const struct {
+        const char *pattern;
+        uint32_t operations;
+    } uses[] = {{"sig", SIGNS},
+                {"[REP]S[235][0-9][0-9]*", SIGNS},
+                {"enc", CRYPTS},
+                {"RSA*", CRYPTS},
+                {"A[12][0-9][0-9]*KW", KL_KEY_WRAP | KL_KEY_UNWRAP},
+                {"A[12][0-9][0-9]*", CRYPTS}};
+
+    for (size_t i = 0; json_is_string(member) && i < sizeof uses / sizeof uses[0]; i++) {
+        if (fnmatch(uses[i].pattern, json_string_value(member), 0) == 0) {
+            return uses[i].operations;
+        }
+    }
+    return kl_json_is_empty(member) ? KL_KEY_OPERATIONS : 0;
+}
+
+/* Narrows the operations of a new version to the key_ops, use and alg of a JSON Web Key. Nodes read
+ * only key_ops. Returns an exit code. */
 static int narrow_operations(struct kl_cli *cli, struct kl_bytes file,
                              struct kluis_key_options *options)
 {
-    const char **kept = kl_cli_alloc(cli, (options->operations_n + 1) * sizeof *kept);
     const char *text = kl_cli_text_of(cli, file);
     json_t *jwk = text == NULL ? NULL : json_loads(text, 0, NULL);
     const json_t *listed = json_object_get(jwk, "key_ops");
-    const bool limited = json_array_size(listed) != 0;
-    uint32_t allowed = 0;
+    const char *kty = json_string_value(json_object_get(jwk, "kty"));
+    const uint32_t meant = operations_meant(json_object_get(jwk, "use")) &
+                           operations_meant(json_object_get(jwk, "alg"));
+    const bool inherits = options->operations_n != 0;
+    const char **kept =
+        kl_cli_alloc(cli, (options->operations_n + sizeof meant * CHAR_BIT) * sizeof *kept);
+    bool hsm = false;
+    const enum kl_key_type type = kty == NULL ? 0 : kl_key_type_of(kty, &hsm);
+    uint32_t allowed = json_array_size(listed) == 0 ? KL_KEY_OPERATIONS : 0;
     size_t n = 0;
 
     for (size_t i = 0; i < json_array_size(listed); i++) {
@@ -249,38 +296,40 @@ static int narrow_operations(struct kl_cli *cli, struct kl_bytes file,
         allowed |= name == NULL ? 0 : kl_key_operation_of(name);
     }
     json_decref(jwk);
-    if (!limited || cli->args.given[KL_OPT_OPS] || options->operations_n == 0) {
+    if (type == 0 || cli->args.given[KL_OPT_OPS] || (!inherits && meant == KL_KEY_OPERATIONS)) {
         return KL_CLI_OK;
     }
+    allowed &= meant & kl_key_operations_of(type);
     for (size_t i = 0; i < options->operations_n; i++) {
         if ((allowed & kl_key_operation_of(options->operations[i])) != 0) {
             kept[n++] = options->operations[i];
         }
     }
+    for (; !inherits && kl_key_operation_name(allowed, n) != NULL; n++) {
+        kept[n] = kl_key_operation_name(allowed, n);
+    }
     options->operations = kept;
     options->operations_n = n;
-    return n != 0 ? KL_CLI_OK
-                  : kl_cli_complain(cli, KL_CLI_BAD_INPUT,
-                                    "the file's key_ops allow none of the operations of the "
-                                    "current version; give --ops to change them");
+    return n != 0
+               ? KL_CLI_OK
+               : kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                                 "the file's key_ops, use and alg allow none of the operations of "
+                                 "%s; give --ops to choose them",
+                                 inherits ? "the current version" : "this type of key");
 }
 
 static enum kluis_status import_file(struct kl_cli *cli, struct kl_bytes file, const char *password,
                                      struct kluis_key_options options, struct kluis_key **out)
 {
-    const char *vault = kl_cli_vault_of(cli);
-    const char *name = kl_cli_name_of(cli);
+    struct kluis_call_options call = keep_flags(cli, false);
     bool hsm = false;
     enum kluis_status st;
 
     (void)kl_key_type_of(options.type, &hsm);
     options.type = cli->args.given[KL_OPT_KTY] ? options.type : NULL;
-    if (hsm) {
-        return kluis_key_import_hsm(cli->client, vault, name, file.ptr, file.len, password,
-                                    &options, 0, out);
-    }
-    st = kluis_key_import_checked(cli->client, vault, name, file.ptr, file.len, password, &options,
-                                  0, out);
+    call.flags |= hsm ? KLUIS_CALL_HSM : 0;
+    st = kluis_key_import_ex(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), file.ptr,
+                             file.len, password, &options, &call, 0, out);
     if (st == KLUIS_OK && !is_as_given(&options, *out)) {
         kl_cli_fall_short(cli,
                           "the key was imported, but its type or curve differs from --kty or "
@@ -291,6 +340,7 @@ static enum kluis_status import_file(struct kl_cli *cli, struct kl_bytes file, c
 
 static int import_blob(struct kl_cli *cli, const char *path)
 {
+    struct kluis_call_options call = keep_flags(cli, false);
     struct kluis_key_options options;
     struct kluis_key *key = NULL;
     uint8_t *file = NULL;
@@ -307,8 +357,9 @@ static int import_blob(struct kl_cli *cli, const char *path)
     text = kl_cli_text_of(cli, kl_bytes_of(file, n));
     blob = text == NULL ? kl_bytes_of(file, n) : kl_bytes_str(text);
     (void)kl_cli_warn_ignored(cli, KL_KEY_FILE_TRANSFER, blob);
-    st = kluis_key_import_byok(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), blob.ptr,
-                               blob.len, &options, 0, &key);
+    call.flags |= KLUIS_CALL_BYOK;
+    st = kluis_key_import_ex(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), blob.ptr,
+                             blob.len, NULL, &options, &call, 0, &key);
     return finish(cli, st, key);
 }
 
@@ -570,10 +621,11 @@ static bool never_rotates(struct kl_cli *cli, const struct kluis_rotation_policy
 
         never = never || (strcmp(a->action, "Rotate") == 0 && a->after_create[0] == '\0');
     }
-    never = never &&
-            kluis_key_get(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), NULL, 0, &key) ==
-                KLUIS_OK &&
-            key->expires_s == 0;
+    /* A node of release 0.19 does not tell, but the key itself does. */
+    never = never && (kluis_rotation_policy_lacks_expiry(policy) ||
+                      (kluis_key_get(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), NULL,
+                                     0, &key) == KLUIS_OK &&
+                       key->expires_s == 0));
     kluis_key_free(key);
     return never;
 }

@@ -108,12 +108,7 @@ static json_t *result_json(struct kl_cli *cli, const struct kluis_crypted *c, bo
     return out;
 }
 
-typedef enum kluis_status (*crypt_fn)(struct kluis_client *client, const char *vault,
-                                      const char *name, const char *version,
-                                      const struct kluis_crypt *in, uint32_t timeout_ms,
-                                      struct kluis_crypted **out);
-
-static int run_crypt(struct kl_cli *cli, crypt_fn call, bool decrypts)
+static int print_result(struct kl_cli *cli, const struct kluis_crypted *c, bool opens)
 {
     static const struct kl_cli_column columns[] = {
         {"Algorithm", "algorithm"},
@@ -122,6 +117,26 @@ static int run_crypt(struct kl_cli *cli, crypt_fn call, bool decrypts)
         {"Iv", "iv"},
         {"Tag", "tag"},
     };
+    json_t *result = result_json(cli, c, opens);
+
+    /* A program would take the base64 text for the plaintext. */
+    if (opens && is_plain(cli) && !kl_cli_utf8(c->value, c->value_len) &&
+        kl_cli_prints_member(cli, result, "result")) {
+        json_decref(result);
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                               "the result is not UTF-8 text; omit --data-type plaintext, and "
+                               "decode the result with base64 -d");
+    }
+    return kl_cli_print(cli, result, KL_CLI_COLUMNS(columns));
+}
+
+typedef enum kluis_status (*crypt_fn)(struct kluis_client *client, const char *vault,
+                                      const char *name, const char *version,
+                                      const struct kluis_crypt *in, uint32_t timeout_ms,
+                                      struct kluis_crypted **out);
+
+static int run_crypt(struct kl_cli *cli, crypt_fn call, bool decrypts)
+{
     struct kl_bytes value, iv, aad, tag;
     struct kluis_crypted *crypted = NULL;
     struct kluis_crypt in;
@@ -146,9 +161,7 @@ static int run_crypt(struct kl_cli *cli, crypt_fn call, bool decrypts)
                               tag.len};
     st = call(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli),
               cli->args.text[KL_OPT_VERSION], &in, 0, &crypted);
-    code = st == KLUIS_OK
-               ? kl_cli_print(cli, result_json(cli, crypted, decrypts), KL_CLI_COLUMNS(columns))
-               : kl_cli_failed(cli, st);
+    code = st == KLUIS_OK ? print_result(cli, crypted, decrypts) : kl_cli_failed(cli, st);
     kluis_crypted_free(crypted);
     return code;
 }

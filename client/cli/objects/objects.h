@@ -77,6 +77,13 @@ const char *kl_cli_document_name(struct kl_cli *cli, enum kl_cli_opt option);
 int kl_cli_certificate_policy(struct kl_cli *cli, enum kl_cli_opt option,
                               struct kluis_certificate_policy **out,
                               struct kluis_policy_extras *extras, struct kluis_call_options *call);
+/* Works like kl_cli_certificate_policy(), but members that the JSON omits come from `stored`, which
+ * the library has returned and the result borrows from. */
+int kl_cli_certificate_policy_change(struct kl_cli *cli, enum kl_cli_opt option,
+                                     const struct kluis_certificate_policy *stored,
+                                     struct kluis_certificate_policy **out,
+                                     struct kluis_policy_extras *extras,
+                                     struct kluis_call_options *call);
 int kl_cli_rotation_policy(struct kl_cli *cli, enum kl_cli_opt option,
                            struct kluis_rotation_policy **out);
 /* Return a policy as JSON, with the member names that az uses. `extras` may be NULL. */

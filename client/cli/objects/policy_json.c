@@ -10,6 +10,7 @@
 
 #include <stddef.h>
 #include <string.h>
+#include <strings.h>
 
 enum {
     DOCUMENT_MAX = 65536,
@@ -109,7 +110,7 @@ struct certificate {
     size_t actions_n;
     bool ca;       /* becomes an option of the next call, which must be the one with the policy */
     bool disabled; /* an unsupported setting, parsed only to report an error */
-    bool exportable_given;
+    bool exportable_given, actions_given;
 };
 struct rotation {
     const char *expires_after;
@@ -139,6 +140,7 @@ static const struct member certificate_members[] = {
     {"", "secretProperties secretProps", SECTION, 0, "secret"},
     {"", "x509CertificateProperties x509Props", SECTION, 0, "x509"},
     {"", "lifetimeActions", SECTIONS, offsetof(struct certificate, actions), "action"},
+    {"", "lifetimeActions", GIVEN, offsetof(struct certificate, actions_given), NULL},
     {"", "attributes", SECTION, 0, "attributes"},
     {"", "preserveCertOrder", SWITCH, EXTRA(preserve_order), NULL},
     {"", "id", IGNORED, 0, NULL},
@@ -429,34 +431,70 @@ static int read_policy(struct reader *r, enum kl_cli_opt option, void *to)
     return code;
 }
 
-int kl_cli_certificate_policy(struct kl_cli *cli, enum kl_cli_opt option,
-                              struct kluis_certificate_policy **out,
-                              struct kluis_policy_extras *extras, struct kluis_call_options *call)
+/* Reads a policy into `c`, which holds the defaults. */
+static int read_certificate(struct kl_cli *cli, enum kl_cli_opt option, struct certificate *c)
 {
-    struct certificate *c = kl_cli_alloc(cli, sizeof *c);
     struct reader r = {.cli = cli,
                        .option = kl_cli_document_name(cli, option),
                        .members = certificate_members,
                        .actions_n = &c->actions_n};
-    int code;
+    int code = read_policy(&r, option, c);
 
-    c->extras.preserve_order = extras->preserve_order;
-    code = read_policy(&r, option, c);
     if (code == KL_CLI_OK && c->disabled) {
         code = kl_cli_complain(cli, KL_CLI_BAD_INPUT,
                                "%s: attributes.enabled is false, but a policy cannot be disabled; "
                                "disable the certificate instead",
                                r.option);
     }
-    if (code == KL_CLI_OK) {
+    if (code == KL_CLI_OK && c->actions_given) {
         code = finish_actions(&r, c->actions, &c->policy.actions);
+        c->policy.actions_n = c->actions_n;
     }
-    c->policy.actions_n = c->actions_n;
+    return code;
+}
+
+static struct kluis_call_options call_of(const struct certificate *c, uint64_t flags)
+{
+    return (struct kluis_call_options){.size = sizeof(struct kluis_call_options),
+                                       .flags = flags | KLUIS_CALL_STRICT_POLICY |
+                                                (c->ca ? KLUIS_CALL_CA : 0)};
+}
+
+int kl_cli_certificate_policy(struct kl_cli *cli, enum kl_cli_opt option,
+                              struct kluis_certificate_policy **out,
+                              struct kluis_policy_extras *extras, struct kluis_call_options *call)
+{
+    struct certificate *c = kl_cli_alloc(cli, sizeof *c);
+    const int code = read_certificate(cli, option, c);
+
     *out = &c->policy;
     *extras = c->extras;
-    *call = (struct kluis_call_options){
-        .size = sizeof *call,
-        .flags = (c->ca ? KLUIS_CALL_CA : 0) | (c->exportable_given ? 0 : KLUIS_CALL_KEEP_POLICY)};
+    *call = call_of(c, c->exportable_given ? 0 : KLUIS_CALL_KEEP_NOT_EXPORTABLE);
+    return code;
+}
+
+int kl_cli_certificate_policy_change(struct kl_cli *cli, enum kl_cli_opt option,
+                                     const struct kluis_certificate_policy *stored,
+                                     struct kluis_certificate_policy **out,
+                                     struct kluis_policy_extras *extras,
+                                     struct kluis_call_options *call)
+{
+    struct certificate *c = kl_cli_alloc(cli, sizeof *c);
+    int code;
+
+    c->policy = *stored;
+    c->extras = *kluis_certificate_policy_extras(stored);
+    /* The stored size and curve apply only to the stored type. */
+    c->policy.key_size = 0;
+    c->policy.curve = NULL;
+    code = read_certificate(cli, option, c);
+    if (strcasecmp(c->policy.key_type, stored->key_type) == 0) {
+        c->policy.key_size = c->policy.key_size == 0 ? stored->key_size : c->policy.key_size;
+        c->policy.curve = c->policy.curve == NULL ? stored->curve : c->policy.curve;
+    }
+    *out = &c->policy;
+    *extras = c->extras;
+    *call = call_of(c, KLUIS_CALL_KEEP_POLICY);
     return code;
 }
 
@@ -482,12 +520,12 @@ int kl_cli_rotation_policy(struct kl_cli *cli, enum kl_cli_opt option,
 
 /* ---------------------------------------------------------------- key files */
 
-/* Marks the members of a key file that need no warning: those that the server reads, and those that
+/* Marks the members of a key file that need no warning: those that the import uses, and those that
  * only describe the key. */
 static void accept_known(struct kl_json_reader *r, enum kl_cli_key_file kind, const json_t *file)
 {
     if (kind == KL_KEY_FILE_JWK) {
-        kl_json_accept(r, file, "kty key_ops crv x y n e d p q dp dq qi k kid ext");
+        kl_json_accept(r, file, "kty key_ops use alg crv x y n e d p q dp dq qi k kid ext");
     } else if (kind == KL_KEY_FILE_TRANSFER) {
         kl_json_accept(r, file, "schema_version ciphertext generator");
         kl_json_accept(r, kl_json_get(r, file, "header"), "kid alg enc");
@@ -513,8 +551,7 @@ int kl_cli_warn_ignored(struct kl_cli *cli, enum kl_cli_key_file kind, struct kl
 {
     enum { WARNINGS_MAX = 8 };
     /* These standard members only describe a key. Identity providers add their own to a key set. */
-    static const char *const describing[] = {"use",      "alg", "x5c", "x5t",
-                                             "x5t#S256", "x5u", "iat", NULL};
+    static const char *const describing[] = {"x5t", "x5t#S256", "x5u", "iat", NULL};
     static const char *const ending[] = {"exp", "revoked", NULL};
     json_t *document = json_loadb((const char *)file.ptr, file.len, 0, NULL);
     /* The server says best what is wrong with any other document. */
@@ -526,7 +563,12 @@ int kl_cli_warn_ignored(struct kl_cli *cli, enum kl_cli_key_file kind, struct kl
 
     accept_known(&reader, kind, document);
     while (is_key && code == KL_CLI_OK && kl_json_unread(&reader, document, &unread)) {
-        if (kind == KL_KEY_FILE_JWK && !is_among(unread.name, describing)) {
+        if (kind == KL_KEY_FILE_JWK && strcmp(unread.name, "x5c") == 0) {
+            code = kl_cli_complain(
+                cli, KL_CLI_BAD_INPUT,
+                "the member \"x5c\" of the key holds a certificate, which would "
+                "not be stored; remove it, or import both as PEM with kluis certificate import");
+        } else if (kind == KL_KEY_FILE_JWK && !is_among(unread.name, describing)) {
             code = kl_cli_complain(cli, KL_CLI_BAD_INPUT,
                                    "the member \"%s\" of the key is not supported; remove it, and "
                                    "restrict the key with --ops, --not-before or --expires",

@@ -121,6 +121,7 @@ static enum kl_status certificate_take(void *message, void *result)
         .recovery_level = a->recovery_level,
         .policy = from->policy == NULL ? NULL : &w->policy.policy,
         .revocations_kept = from->revocations_kept,
+        .from_old_node = from->policy != NULL && !from->knows_keep,
     };
     *out = &w->certificate;
     return KL_OK;
@@ -199,6 +200,9 @@ void kluis_certificate_request_free(struct kluis_certificate_request *request)
 
 /* ---------------------------------------------------------------- create, import, merge, update */
 
+/* These are bits of CertificatePolicy.written_empty. */
+enum { NO_IP_ADDRESSES = 8, NO_URIS = 16, NO_EKUS = 32 };
+
 /* The caller's policy as a protobuf message. The strings are borrowed. */
 struct wish {
     Kluis__V1__CertificatePolicy policy;
@@ -247,8 +251,6 @@ static enum kl_status wish_of(const struct kluis_certificate_policy *from, struc
 static enum kl_status add_names(const struct kluis_policy_extras *from,
                                 Kluis__V1__CertificatePolicy *to)
 {
-    /* These are bits of CertificatePolicy.written_empty. */
-    enum { NO_IP_ADDRESSES = 8, NO_URIS = 16 };
     enum kl_status st = kl_texts_in(from->ip_addresses, from->ip_addresses_n, "ip_addresses",
                                     &to->ip_addresses, &to->n_ip_addresses);
 
@@ -280,7 +282,8 @@ static enum kl_status extras_of(const struct kluis_certificate_policy *policy,
     st = kl_tags_in(out->options->tags, out->options->tags_n, KL_TAGS_MAX, &out->tags);
     st = st == KL_OK && policy != NULL ? wish_of(policy, &out->wish) : st;
     out->wish.policy.ca = (flags & KLUIS_CALL_CA) != 0;
-    out->wish.policy.keep_not_exportable = (flags & KLUIS_CALL_KEEP_POLICY) != 0;
+    out->wish.policy.keep_not_exportable = (flags & KLUIS_CALL_KEEP_NOT_EXPORTABLE) != 0;
+    out->wish.policy.strict = (flags & KLUIS_CALL_STRICT_POLICY) != 0;
     return st == KL_OK && policy != NULL && more != NULL ? add_names(more, &out->wish.policy) : st;
 }
 
@@ -290,12 +293,14 @@ static void extras_done(struct extras *extras)
     kl_actions_done(&extras->wish.actions);
 }
 
-/* Begins a call whose options are sent as a part of the policy. */
-static enum kl_status begin_with_policy(const struct kluis_call_options *call,
+/* Begins a call whose options are sent as a part of the policy. It also accepts `more`. */
+static enum kl_status begin_with_policy(const struct kluis_call_options *call, uint64_t more,
                                         const struct kluis_certificate_policy *policy,
                                         struct kluis_call_options *out)
 {
-    const enum kl_status st = kl_begin_explicit(call, KLUIS_CALL_CA | KLUIS_CALL_KEEP_POLICY, out);
+    const enum kl_status st = kl_begin_explicit(
+        call, KLUIS_CALL_CA | KLUIS_CALL_KEEP_NOT_EXPORTABLE | KLUIS_CALL_STRICT_POLICY | more,
+        out);
 
     if (st == KL_OK && (out->flags & KLUIS_CALL_CA) != 0 && policy == NULL) {
         kl_client_refuse("policy", "must not be NULL with KLUIS_CALL_CA");
@@ -379,7 +384,7 @@ enum kluis_status kluis_certificate_create_ex(
 {
     KL_USE_CLIENT(client);
     struct kluis_call_options own;
-    const enum kl_status st = begin_with_policy(call, policy, &own);
+    const enum kl_status st = begin_with_policy(call, 0, policy, &own);
 
     return st != KL_OK ? kl_finish(st)
                        : create_certificate(client, vault, name, policy, more, options, &own,
@@ -452,7 +457,7 @@ enum kluis_status kluis_certificate_import_ex(
 {
     KL_USE_CLIENT(client);
     struct kluis_call_options own;
-    const enum kl_status st = begin_with_policy(call, policy, &own);
+    const enum kl_status st = begin_with_policy(call, KLUIS_CALL_KEEP_POLICY, policy, &own);
 
     return st != KL_OK ? kl_finish(st)
                        : import_certificate(client, vault, name, file, file_len, password, policy,
@@ -717,6 +722,10 @@ static enum kluis_status set_policy(struct kluis_client *client, const char *vau
         message.vault = kl_pb_text(vault);
         message.name = kl_pb_text(name);
         message.policy = &extras.wish.policy;
+        if ((call->flags & KLUIS_CALL_KEEP_POLICY) != 0) {
+            message.if_updated_ms = policy->updated_ms;
+            message.policy->written_empty |= policy->ekus_n == 0 ? NO_EKUS : 0;
+        }
         st = kl_ask(client, &ask, &message, &response);
     }
     if (st == KL_OK && out != NULL) {
@@ -749,7 +758,7 @@ enum kluis_status kluis_certificate_set_policy_ex(struct kluis_client *client, c
 {
     KL_USE_CLIENT(client);
     struct kluis_call_options own;
-    const enum kl_status st = begin_with_policy(call, policy, &own);
+    const enum kl_status st = begin_with_policy(call, KLUIS_CALL_KEEP_POLICY, policy, &own);
 
     return st != KL_OK ? kl_finish(st)
                        : set_policy(client, vault, name, policy, more, &own, timeout_ms, out);

@@ -96,17 +96,15 @@ void kluis_key_list_free(struct kluis_key_list *list)
 
 /* ---------------------------------------- create, import, rotate, update */
 
-enum kluis_status kluis_key_create(struct kluis_client *client, const char *vault, const char *name,
-                                   const struct kluis_key_options *options, uint32_t timeout_ms,
-                                   struct kluis_key **out)
+static enum kluis_status create_key(struct kluis_client *client, const char *vault,
+                                    const char *name, const struct kluis_key_options *options,
+                                    uint64_t flags, uint32_t timeout_ms, struct kluis_key **out)
 {
-    KL_USE_CLIENT(client);
     Kluis__V1__KeyCreateRequest message = KLUIS__V1__KEY_CREATE_REQUEST__INIT;
     struct kl_tag_array tags = {NULL, NULL};
     enum kluis_status end;
     enum kl_status st;
 
-    kl_begin();
     st = kl_object_require(client, vault, name);
     st = st == KL_OK ? kl_require(options, "options") : st;
     st = st == KL_OK ? kl_texts_in(options->operations, options->operations_n, "operations",
@@ -126,17 +124,46 @@ enum kluis_status kluis_key_create(struct kluis_client *client, const char *vaul
     message.disabled = options->disabled;
     message.not_before_s = options->not_before_s;
     message.expires_s = options->expires_s;
+    message.keep_hsm = (flags & KLUIS_CALL_KEEP_HSM) != 0;
+    message.keep_operations = (flags & KLUIS_CALL_KEEP_OPERATIONS) != 0;
+    message.keep_type = (flags & KLUIS_CALL_KEEP_TYPE) != 0;
+    message.keep_size = (flags & KLUIS_CALL_KEEP_SIZE) != 0;
     end = kl_finish(
         kl_ask_object(client, &keys, KL_RPC(Keys, Create), vault, timeout_ms, &message, out));
     kl_tags_done(&tags);
     return end;
 }
 
+enum kluis_status kluis_key_create(struct kluis_client *client, const char *vault, const char *name,
+                                   const struct kluis_key_options *options, uint32_t timeout_ms,
+                                   struct kluis_key **out)
+{
+    KL_USE_CLIENT(client);
+    kl_begin();
+    return create_key(client, vault, name, options, 0, timeout_ms, out);
+}
+
+enum kluis_status kluis_key_create_ex(struct kluis_client *client, const char *vault,
+                                      const char *name, const struct kluis_key_options *options,
+                                      const struct kluis_call_options *call, uint32_t timeout_ms,
+                                      struct kluis_key **out)
+{
+    KL_USE_CLIENT(client);
+    struct kluis_call_options own;
+    const enum kl_status st = kl_begin_explicit(call,
+                                                KLUIS_CALL_KEEP_HSM | KLUIS_CALL_KEEP_OPERATIONS |
+                                                    KLUIS_CALL_KEEP_TYPE | KLUIS_CALL_KEEP_SIZE,
+                                                &own);
+
+    return st != KL_OK ? kl_finish(st)
+                       : create_key(client, vault, name, options, own.flags, timeout_ms, out);
+}
+
 enum import_way { AS_SOFTWARE, AS_CHECKED_SOFTWARE, INTO_TOKEN, FROM_TRANSFER };
 
 static enum kluis_status import_key(struct kluis_client *client, enum import_way way,
-                                    const char *vault, const char *name, const void *file,
-                                    size_t file_len, const char *password,
+                                    uint64_t flags, const char *vault, const char *name,
+                                    const void *file, size_t file_len, const char *password,
                                     const struct kluis_key_options *options, uint32_t timeout_ms,
                                     struct kluis_key **out)
 {
@@ -148,7 +175,6 @@ static enum kluis_status import_key(struct kluis_client *client, enum import_way
     enum kluis_status end;
     enum kl_status st;
 
-    kl_begin();
     st = kl_object_require(client, vault, name);
     st = st == KL_OK ? kl_file_check(file, file_len) : st;
     st = st == KL_OK ? kl_texts_in(o->operations, o->operations_n, "operations",
@@ -172,6 +198,8 @@ static enum kluis_status import_key(struct kluis_client *client, enum import_way
     message.disabled = o->disabled;
     message.not_before_s = o->not_before_s;
     message.expires_s = o->expires_s;
+    message.keep_hsm = (flags & KLUIS_CALL_KEEP_HSM) != 0;
+    message.keep_operations = (flags & KLUIS_CALL_KEEP_OPERATIONS) != 0;
     end = kl_finish(kl_ask_object(client, &keys,
                                   software ? KL_RPC(Keys, Import) : KL_RPC(Keys, ImportHsm), vault,
                                   timeout_ms, &message, out));
@@ -185,7 +213,8 @@ enum kluis_status kluis_key_import(struct kluis_client *client, const char *vaul
                                    struct kluis_key **out)
 {
     KL_USE_CLIENT(client);
-    return import_key(client, AS_SOFTWARE, vault, name, file, file_len, password, options,
+    kl_begin();
+    return import_key(client, AS_SOFTWARE, 0, vault, name, file, file_len, password, options,
                       timeout_ms, out);
 }
 
@@ -196,8 +225,9 @@ enum kluis_status kluis_key_import_checked(struct kluis_client *client, const ch
                                            uint32_t timeout_ms, struct kluis_key **out)
 {
     KL_USE_CLIENT(client);
-    return import_key(client, AS_CHECKED_SOFTWARE, vault, name, file, file_len, password, options,
-                      timeout_ms, out);
+    kl_begin();
+    return import_key(client, AS_CHECKED_SOFTWARE, 0, vault, name, file, file_len, password,
+                      options, timeout_ms, out);
 }
 
 enum kluis_status kluis_key_import_hsm(struct kluis_client *client, const char *vault,
@@ -207,7 +237,8 @@ enum kluis_status kluis_key_import_hsm(struct kluis_client *client, const char *
                                        struct kluis_key **out)
 {
     KL_USE_CLIENT(client);
-    return import_key(client, INTO_TOKEN, vault, name, file, file_len, password, options,
+    kl_begin();
+    return import_key(client, INTO_TOKEN, 0, vault, name, file, file_len, password, options,
                       timeout_ms, out);
 }
 
@@ -217,8 +248,29 @@ enum kluis_status kluis_key_import_byok(struct kluis_client *client, const char 
                                         uint32_t timeout_ms, struct kluis_key **out)
 {
     KL_USE_CLIENT(client);
-    return import_key(client, FROM_TRANSFER, vault, name, blob, blob_len, NULL, options, timeout_ms,
-                      out);
+    kl_begin();
+    return import_key(client, FROM_TRANSFER, 0, vault, name, blob, blob_len, NULL, options,
+                      timeout_ms, out);
+}
+
+enum kluis_status kluis_key_import_ex(struct kluis_client *client, const char *vault,
+                                      const char *name, const void *file, size_t file_len,
+                                      const char *password, const struct kluis_key_options *options,
+                                      const struct kluis_call_options *call, uint32_t timeout_ms,
+                                      struct kluis_key **out)
+{
+    KL_USE_CLIENT(client);
+    struct kluis_call_options own;
+    const enum kl_status st = kl_begin_explicit(
+        call, KLUIS_CALL_HSM | KLUIS_CALL_BYOK | KLUIS_CALL_KEEP_HSM | KLUIS_CALL_KEEP_OPERATIONS,
+        &own);
+    const enum import_way way = (own.flags & KLUIS_CALL_BYOK) != 0  ? FROM_TRANSFER
+                                : (own.flags & KLUIS_CALL_HSM) != 0 ? INTO_TOKEN
+                                                                    : AS_CHECKED_SOFTWARE;
+
+    return st != KL_OK ? kl_finish(st)
+                       : import_key(client, way, own.flags, vault, name, file, file_len, password,
+                                    options, timeout_ms, out);
 }
 
 enum kluis_status kluis_key_hsm_usage(struct kluis_client *client, const char *vault,
@@ -303,13 +355,24 @@ enum kluis_status kluis_key_update(struct kluis_client *client, const char *vaul
 
 /* ---------------------------------------------------------------- rotation policy */
 
+/* Every rotation policy that the library returns is embedded in this struct. */
+struct whole_policy {
+    struct kluis_rotation_policy policy;
+    bool never_expires;
+};
+
+bool kluis_rotation_policy_lacks_expiry(const struct kluis_rotation_policy *policy)
+{
+    return policy != NULL && ((const struct whole_policy *)policy)->never_expires;
+}
+
 /* Converts the response of GetPolicy or SetPolicy, which have the same layout. */
 static enum kl_status policy_out(ProtobufCMessage *response, struct kluis_rotation_policy **out)
 {
     Kluis__V1__KeyGetPolicyResponse *r = (Kluis__V1__KeyGetPolicyResponse *)response;
     const Kluis__V1__RotationPolicy *from = r->policy;
     struct kluis_lifetime_action *actions;
-    struct kluis_rotation_policy *policy;
+    struct whole_policy *policy;
 
     if (from == NULL) {
         return KL_PROTOCOL;
@@ -321,9 +384,10 @@ static enum kl_status policy_out(ProtobufCMessage *response, struct kluis_rotati
     }
     actions = (struct kluis_lifetime_action *)(policy + 1);
     kl_result_actions(from->actions, from->n_actions, actions);
-    *policy = (struct kluis_rotation_policy){actions, from->n_actions, from->expires_after,
-                                             from->created_ms, from->updated_ms};
-    *out = policy;
+    *policy = (struct whole_policy){
+        {actions, from->n_actions, from->expires_after, from->created_ms, from->updated_ms},
+        r->never_expires};
+    *out = &policy->policy;
     return KL_OK;
 }
 

@@ -49,6 +49,7 @@ static enum kl_status fill(struct kl_arena *arena, const Kluis__Store__VaultReco
     if (object != NULL && object->certificate != NULL) {
         c->preserve_order = object->certificate->preserve_order;
         c->policy = kl_certificate_policy_message(arena, object);
+        c->knows_keep = true;
     }
     if (meta == NULL) {
         return KL_OK;
@@ -253,15 +254,16 @@ static enum kl_status open_reused_key(struct kl_call *call, const Kluis__Store__
 enum kl_status kl_certificate_keep_protection(struct kl_call *call,
                                               Kluis__Store__CertificatePolicy *policy)
 {
+    const Kluis__Store__ObjectRecord *stored = NULL;
     struct kl_object_records now;
     bool exportable = true;
-    enum kl_status st = kl_certificate_read_current(call, &now);
+    enum kl_status st = kl_certificate_read_policies(call, &now, &stored);
 
     if (st == KL_OK && now.object != NULL) {
         st = open_version(call, now.vault, now.object, now.version, NULL, &exportable);
-        policy->exportable =
-            policy->exportable && exportable && now.object->certificate->exportable;
     }
+    policy->exportable =
+        policy->exportable && exportable && (stored == NULL || stored->certificate->exportable);
     return st;
 }
 
@@ -649,13 +651,20 @@ struct import {
     struct kl_certificate_version version;
 };
 
+/* Returns the policy that the import asks for, or NULL. */
+static const Kluis__V1__CertificatePolicy *given_policy(const struct kl_call *call)
+{
+    const Kluis__V1__CertificateImportRequest *req = (const void *)call->request;
+
+    return req->keep_policy ? NULL : req->policy;
+}
+
 /* Keeps the current key non-exportable when the file holds that same key again. */
 static enum kl_status keep_unexportable(struct kl_call *call,
                                         const Kluis__Store__VaultRecord *vault,
                                         const Kluis__Store__ObjectRecord *object,
                                         Kluis__Store__CertificatePolicy *policy)
 {
-    const Kluis__V1__CertificateImportRequest *req = (const void *)call->request;
     Kluis__Store__VersionRecord *current = NULL;
     bool exportable = true;
     enum kl_status st = kl_object_version(call, object, NULL, &current);
@@ -665,7 +674,7 @@ static enum kl_status keep_unexportable(struct kl_call *call,
         st = open_version(call, vault, object, current, NULL, &exportable);
     }
     policy->exportable = exportable;
-    return st == KL_OK && !exportable && req->policy != NULL
+    return st == KL_OK && !exportable && given_policy(call) != NULL
                ? kl_call_field(call, KL_INVALID_ARGUMENT, "policy",
                                "the file holds the current key, which is not exportable and cannot "
                                "become exportable; turn off exportable")
@@ -711,23 +720,24 @@ static enum kl_status keep_policy(struct kl_call *call, struct import *i,
 {
     const Kluis__V1__CertificatePolicy *stored;
     struct kl_certificate_facts facts;
+    const Kluis__Store__ObjectRecord *object = NULL;
     struct kl_object_records now;
-    enum kl_status st = kl_certificate_read_current(call, &now);
+    enum kl_status st = kl_certificate_read_policies(call, &now, &object);
 
-    if (st != KL_OK || now.object == NULL) {
+    if (st != KL_OK || object == NULL) {
         return st;
     }
-    stored = kl_certificate_policy_message(call->arena, now.object);
+    stored = kl_certificate_policy_message(call->arena, object);
     st = stored == NULL ? KL_NO_MEMORY
                         : kl_certificate_facts(kl_buf_bytes(&i->version.chain.der[0]), &facts);
     if (st != KL_OK) {
         return st;
     }
     /* A renewal must not replace the certificate of a CA with a self-signed one. */
-    if (facts.self_issued || !kl_certificate_is_self(now.object->certificate)) {
+    if (facts.self_issued || !kl_certificate_is_self(object->certificate)) {
         out->issuer = stored->issuer;
     }
-    i->keeps_issuer = now.object->certificate->internal_issuer;
+    i->keeps_issuer = object->certificate->internal_issuer;
     out->keep_not_exportable = true;
     out->reuse_key = stored->reuse_key;
     out->content_type = stored->content_type;
@@ -735,7 +745,7 @@ static enum kl_status keep_policy(struct kl_call *call, struct import *i,
     out->transparency = stored->transparency;
     out->actions = stored->actions;
     out->n_actions = stored->n_actions;
-    i->preserve_order = i->preserve_order || now.object->certificate->preserve_order;
+    i->preserve_order = i->preserve_order || object->certificate->preserve_order;
     return KL_OK;
 }
 
@@ -747,14 +757,34 @@ static enum kl_status import_policy(struct kl_call *call, struct import *i, bool
     static const Kluis__V1__CertificatePolicy none = KLUIS__V1__CERTIFICATE_POLICY__INIT;
     const Kluis__V1__CertificateImportRequest *req = (const void *)call->request;
 
-    *out = req->policy == NULL ? none : *req->policy;
+    *out = given_policy(call) == NULL ? none : *req->policy;
     if (out->issuer[0] == 0) {
         out->issuer = kl_pb_text("Unknown");
     }
     if (out->content_type[0] == 0 && !pkcs12) {
         out->content_type = kl_pb_text(KL_PEM_TYPE);
     }
-    return req->policy == NULL && req->keep_policy ? keep_policy(call, i, out) : KL_OK;
+    return req->keep_policy ? keep_policy(call, i, out) : KL_OK;
+}
+
+/* Completes the policy from the imported certificate. A strict policy keeps the key that it asks
+ * for, unless it names only the type of the imported key. */
+static enum kl_status complete_policy(struct kl_call *call, const struct import *i,
+                                      const Kluis__V1__CertificatePolicy *asked, uint32_t level)
+{
+    const Kluis__Store__KeyPart *imported = kl_pkey_public(kl_key_call(call)->key);
+    struct kl_requested_policy *r = i->requested;
+    char *curve_written = r->policy.curve_written;
+    const bool sized = r->key.type == KL_KEY_EC ? asked->curve[0] != 0 : asked->key_size != 0;
+    const enum kl_status st =
+        kl_certificate_policy_complete(call->arena, kl_buf_bytes(&i->version.chain.der[0]),
+                                       imported, level >= KL_LEVEL_12, &r->policy);
+
+    if (asked->strict && (sized || (asked->key_type[0] != 0 && r->key.type != imported->type))) {
+        r->policy.key = &r->key;
+        r->policy.curve_written = curve_written;
+    }
+    return st;
 }
 
 enum kl_status kl_plan_certificate_import(struct kl_call *call, struct kl_plan *plan)
@@ -791,13 +821,9 @@ enum kl_status kl_plan_certificate_import(struct kl_call *call, struct kl_plan *
     }
     st = st == KL_OK ? kl_certificate_check_values(call, &requested.policy) : st;
     requested.policy.preserve_order = i.version.chain.preserve = i.preserve_order;
-    if (st == KL_OK) {
-        st = kl_certificate_policy_complete(call->arena, kl_buf_bytes(&i.version.chain.der[0]),
-                                            kl_pkey_public(k->key), level >= KL_LEVEL_12,
-                                            &requested.policy);
-    }
+    st = st == KL_OK ? complete_policy(call, &i, &asked, level) : st;
     /* Validate the completed policy, because later versions are created from it. */
-    if (st == KL_OK && req->policy != NULL) {
+    if (st == KL_OK && given_policy(call) != NULL) {
         st = kl_call_flaw(call, kl_certificate_check(&requested.policy, &flaw), &flaw);
     }
     st = st == KL_OK ? kl_issuer_check_policy(call, &requested.policy) : st;

@@ -6,6 +6,7 @@
 #define KL_HANDLERS_CERTIFICATES_CERTIFICATES_H
 
 #include "server/crypto/x509/certificate.h"
+#include "server/handlers/items.h"
 #include "server/handlers/keys/keys.h"
 
 /* ---- the secret and key of a version; `payload` is its decrypted payload ---- */
@@ -88,6 +89,12 @@ struct kl_renewal kl_certificate_renewal(const Kluis__Store__ObjectRecord *objec
 KL_MUST_USE enum kl_status kl_certificate_read_current(struct kl_call *call,
                                                        struct kl_object_records *out);
 
+/* Works like kl_certificate_read_current(), and sets *stored to a record with the certificate's
+ * policies. Those of a pending certificate come from its request. *stored is NULL without either. */
+KL_MUST_USE enum kl_status kl_certificate_read_policies(struct kl_call *call,
+                                                        struct kl_object_records *now,
+                                                        const Kluis__Store__ObjectRecord **stored);
+
 /* Gives a policy that does not mention IP addresses or URIs those of the stored one, if its other
  * names are unchanged: older clients cannot send them back. The lists are borrowed from `object`,
  * which may be NULL. */
@@ -99,7 +106,7 @@ void kl_certificate_inherit_names(const Kluis__Store__ObjectRecord *object,
  * key that is not exportable. */
 KL_MUST_USE enum kl_status
 kl_certificate_request_key(struct kl_call *call, const Kluis__Store__CertificatePolicy *policy);
-/* Makes the policy non-exportable if the stored policy or the current version is. */
+/* Makes the policy non-exportable if the stored or pending policy, or the current version, is. */
 KL_MUST_USE enum kl_status kl_certificate_keep_protection(struct kl_call *call,
                                                           Kluis__Store__CertificatePolicy *policy);
 /* Refuses a policy that kluis signs and that would reuse a non-exportable current key as exportable.
@@ -161,6 +168,11 @@ KL_MUST_USE enum kl_status kl_plan_chain_end(struct kl_call *call, struct kl_pla
 KL_MUST_USE enum kl_status kl_certificate_names(struct kl_call *call,
                                                 const Kluis__Store__VaultRecord *vault,
                                                 const char *name);
+/* Returns the issuer that the policy names in *out, whose record is NULL for Self and Unknown.
+ * Refuses a name that the vault lacks. */
+KL_MUST_USE enum kl_status kl_certificate_find_issuer(struct kl_call *call,
+                                                      const Kluis__Store__CertificatePolicy *policy,
+                                                      struct kl_item *out);
 /* Checks that a key or secret may be restored under this name. Returns KL_ALREADY_EXISTS if a
  * pending certificate request has the name. */
 KL_MUST_USE enum kl_status kl_certificate_waits(struct kl_call *call,

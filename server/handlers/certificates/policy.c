@@ -180,21 +180,12 @@ static void keep_as_written(const Kluis__V1__CertificatePolicy *asked,
 static enum kl_status follow_stored(struct kl_call *call, bool wants_ca,
                                     Kluis__Store__CertificatePolicy *to)
 {
-    const Kluis__V1__CertificateGetRequest *req = (const void *)call->request;
-    const Kluis__Store__CertificatePolicy *stored = NULL;
-    struct kl_item item = {NULL, NULL, NULL};
+    const Kluis__Store__ObjectRecord *object = NULL;
     struct kl_object_records now;
     bool same = false;
-    enum kl_status st = kl_certificate_read_current(call, &now);
+    enum kl_status st = kl_certificate_read_policies(call, &now, &object);
+    const Kluis__Store__CertificatePolicy *stored = object == NULL ? NULL : object->certificate;
 
-    if (st == KL_OK && now.object != NULL) {
-        stored = now.object->certificate;
-    } else if (st == KL_OK && now.vault != NULL) {
-        st = kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, &item);
-        if (st == KL_OK && item.value != NULL) {
-            stored = ((const Kluis__Item__CertificateRequest *)item.value)->certificate;
-        }
-    }
     /* subject_last_first also changes how doubled quotes are parsed. A subject with one component
      * and no doubled quotes does not need the flag. */
     to->subject_last_first =
@@ -268,11 +259,56 @@ static enum kl_status set_authority(struct kl_call *call, struct kl_requested_po
     return st;
 }
 
+/* Compares two lists without regard to order, which some clients do not keep. */
+static bool same_list(size_t a_n, char *const *a, size_t b_n, char *const *b)
+{
+    bool same = a_n == b_n;
+
+    for (size_t i = 0; same && i < a_n; i++) {
+        same = kl_certificate_lists(b_n, b, a[i]) && kl_certificate_lists(a_n, a, b[i]);
+    }
+    return same;
+}
+
+/* Refuses an issuer that does not exist, unless the stored policy already names it. */
+static enum kl_status check_new_issuer(struct kl_call *call,
+                                       const Kluis__Store__CertificatePolicy *policy)
+{
+    const Kluis__Store__ObjectRecord *stored = NULL;
+    struct kl_object_records now;
+    struct kl_item issuer;
+    const enum kl_status st = kl_certificate_read_policies(call, &now, &stored);
+
+    return st == KL_OK &&
+                   (stored == NULL || strcasecmp(stored->certificate->issuer, policy->issuer) != 0)
+               ? kl_certificate_find_issuer(call, policy, &issuer)
+               : st;
+}
+
+/* Works like kl_certificate_check(), but accepts the stored DNS names, because an imported
+ * certificate may have more than a request can give. */
+static enum kl_status check_policy(struct kl_call *call, Kluis__Store__CertificatePolicy *policy)
+{
+    const Kluis__Store__ObjectRecord *stored = NULL;
+    const size_t n = policy->n_dns_names;
+    struct kl_flaw flaw = {.field = ""};
+    struct kl_object_records now;
+    enum kl_status st = kl_certificate_read_policies(call, &now, &stored);
+
+    if (n > 1 && stored != NULL &&
+        same_list(n, policy->dns_names, stored->certificate->n_dns_names,
+                  stored->certificate->dns_names)) {
+        policy->n_dns_names = 1;
+    }
+    st = st == KL_OK ? kl_call_flaw(call, kl_certificate_check(policy, &flaw), &flaw) : st;
+    policy->n_dns_names = n;
+    return st;
+}
+
 enum kl_status kl_field_certificate(struct kl_call *call, const Kluis__V1__CertificatePolicy *asked,
                                     bool needs_name, struct kl_requested_policy *out)
 {
     static const Kluis__V1__CertificatePolicy none = KLUIS__V1__CERTIFICATE_POLICY__INIT;
-    struct kl_flaw flaw = {.field = ""};
     enum kl_status st;
 
     asked = asked == NULL ? &none : asked;
@@ -284,6 +320,7 @@ enum kl_status kl_field_certificate(struct kl_call *call, const Kluis__V1__Certi
              ? kl_certificate_keep_protection(call, &out->policy)
              : st;
     st = st == KL_OK ? set_issuer(call, asked->issuer, &out->policy) : st;
+    st = st == KL_OK && asked->strict ? check_new_issuer(call, &out->policy) : st;
     st = st == KL_OK ? set_type(call, asked->content_type, &out->policy) : st;
     st = st == KL_OK ? set_usage(call, asked, &out->policy) : st;
     st = st == KL_OK ? set_newer(call, asked, needs_name && asked->ca, &out->policy) : st;
@@ -299,10 +336,7 @@ enum kl_status kl_field_certificate(struct kl_call *call, const Kluis__V1__Certi
         out->policy.ekus = out->ekus;
         out->policy.n_ekus = 2;
     }
-    if (st == KL_OK && needs_name) {
-        st = kl_call_flaw(call, kl_certificate_check(&out->policy, &flaw), &flaw);
-    }
-    return st;
+    return st == KL_OK && needs_name ? check_policy(call, &out->policy) : st;
 }
 
 /* ---- comparison with the stored certificate ---- */
@@ -315,15 +349,31 @@ enum kl_status kl_certificate_read_current(struct kl_call *call, struct kl_objec
     return st == KL_NOT_FOUND || st == KL_VAULT_NOT_FOUND ? KL_OK : st;
 }
 
-/* Compares two lists without regard to order, which some clients do not keep. */
-static bool same_list(size_t a_n, char *const *a, size_t b_n, char *const *b)
+enum kl_status kl_certificate_read_policies(struct kl_call *call, struct kl_object_records *now,
+                                            const Kluis__Store__ObjectRecord **stored)
 {
-    bool same = a_n == b_n;
+    const Kluis__V1__CertificateGetRequest *req = (const void *)call->request;
+    struct kl_item item = {NULL, NULL, NULL};
+    enum kl_status st = kl_certificate_read_current(call, now);
+    const Kluis__Store__ObjectRecord *found = now->object;
 
-    for (size_t i = 0; same && i < a_n; i++) {
-        same = kl_certificate_lists(b_n, b, a[i]) && kl_certificate_lists(a_n, a, b[i]);
+    if (st == KL_OK && found == NULL && now->vault != NULL) {
+        st = kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, &item);
     }
-    return same;
+    if (st == KL_OK && item.value != NULL) {
+        const Kluis__Item__CertificateRequest *request = (const void *)item.value;
+        Kluis__Store__ObjectRecord *pending =
+            kl_arena_message(call->arena, &kluis__store__object_record__descriptor);
+
+        if (pending == NULL) {
+            return KL_NO_MEMORY;
+        }
+        pending->certificate = request->certificate;
+        pending->lifetime = request->lifetime;
+        found = pending;
+    }
+    *stored = st == KL_OK && found != NULL && found->certificate != NULL ? found : NULL;
+    return st;
 }
 
 /* Returns true if two policies have the same subject, DNS names, emails and UPNs. IP addresses and

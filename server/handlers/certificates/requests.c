@@ -259,23 +259,34 @@ enum kl_status kl_certificate_waits(struct kl_call *call, const Kluis__Store__Va
                : st;
 }
 
+enum kl_status kl_certificate_find_issuer(struct kl_call *call,
+                                          const Kluis__Store__CertificatePolicy *policy,
+                                          struct kl_item *out)
+{
+    const Kluis__V1__CertificateGetRequest *req = (const void *)call->request;
+    enum kl_status st;
+
+    *out = (struct kl_item){NULL, NULL, NULL};
+    if (kl_certificate_is_self(policy) || strcmp(policy->issuer, "Unknown") == 0) {
+        return KL_OK;
+    }
+    st = kl_item_read(call, req->vault, KL_ITEM_ISSUER, policy->issuer, out);
+    return st == KL_OK && out->record == NULL
+               ? kl_call_field(
+                     call, KL_INVALID_ARGUMENT, "policy.issuer",
+                     "the issuer must be Self, Unknown, or the name of an issuer of this vault")
+               : st;
+}
+
 /* Checks that the policy's issuer is "Unknown" or an enabled issuer of the vault. */
-static enum kl_status check_issuer(struct kl_call *call, const char *vault,
+static enum kl_status check_issuer(struct kl_call *call,
                                    const Kluis__Store__CertificatePolicy *policy)
 {
     struct kl_item issuer;
-    enum kl_status st;
+    enum kl_status st = kl_certificate_find_issuer(call, policy, &issuer);
 
-    if (strcmp(policy->issuer, "Unknown") == 0) {
-        return KL_OK;
-    }
-    st = kl_item_read(call, vault, KL_ITEM_ISSUER, policy->issuer, &issuer);
-    if (st == KL_OK && issuer.record == NULL) {
-        st = kl_call_field(
-            call, KL_INVALID_ARGUMENT, "policy.issuer",
-            "the issuer must be Self, Unknown, or the name of an issuer of this vault");
-    }
-    if (st == KL_OK && ((const Kluis__Item__Issuer *)issuer.value)->disabled) {
+    if (st == KL_OK && issuer.record != NULL &&
+        ((const Kluis__Item__Issuer *)issuer.value)->disabled) {
         st = kl_call_field(call, KL_NOT_ALLOWED, "policy.issuer",
                            "the issuer is disabled; enable it or choose another issuer");
     }
@@ -339,7 +350,7 @@ enum kl_status kl_certificate_ask(struct kl_call *call, struct kl_requested_poli
     Kluis__Item__CertificateRequest value = KLUIS__ITEM__CERTIFICATE_REQUEST__INIT;
     struct kl_item item;
     struct kl_tag_list list;
-    enum kl_status st = check_issuer(call, req->vault, &requested->policy);
+    enum kl_status st = check_issuer(call, &requested->policy);
 
     st = st == KL_OK ? kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, &item) : st;
     if (st != KL_OK) {

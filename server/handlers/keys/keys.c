@@ -242,6 +242,9 @@ struct key_spec {
     Kluis__Store__KeyPart wanted;
     bool to_hsm; /* The key is imported into the HSM. */
     uint64_t if_updated_ms;
+    bool keep_operations;
+    /* The current key, if the request keeps any of its settings; otherwise NULL. */
+    const Kluis__Store__KeyPart *kept;
     /* The remaining members hold the data that make_key() returns pointers to. */
     Kluis__Store__Attributes attributes;
     Kluis__Store__KeyPart part;
@@ -396,6 +399,27 @@ static enum kl_status make_payload(struct kl_call *call, struct key_spec *spec,
     return st;
 }
 
+/* Chooses the operations that the request, the imported file and the current version all permit. */
+static enum kl_status keep_operations(struct kl_call *call, const struct key_spec *spec,
+                                      uint32_t of_file, uint32_t *out)
+{
+    const Kluis__Store__KeyPart *kept = spec->kept;
+    const bool restricted = kept->operations != kl_key_operations_of(kept->type);
+    uint32_t asked = spec->n_operations == 0 ? UINT32_MAX : 0;
+
+    for (size_t i = 0; i < spec->n_operations; i++) {
+        asked |= kl_key_operation_of(spec->operations[i]);
+    }
+    *out = asked & kl_key_operations_of(spec->part.type) & (of_file != 0 ? of_file : UINT32_MAX) &
+           (restricted ? kept->operations : UINT32_MAX);
+    return *out != 0
+               ? KL_OK
+               : kl_object_refuse(call, KL_INVALID_ARGUMENT, "operations",
+                                  "the new key can do none of the operations that %s permits; "
+                                  "name its operations, as with --ops",
+                                  restricted ? "the current version" : "its file");
+}
+
 static enum kl_status make_key(struct kl_call *call, void *arg,
                                const Kluis__Store__VaultRecord *vault,
                                const Kluis__Store__ObjectRecord *object, struct kl_version_new *out)
@@ -407,10 +431,13 @@ static enum kl_status make_key(struct kl_call *call, void *arg,
     uint32_t operations = KL_KEY_IMPORT;
 
     if (st == KL_OK && !is_exchange_key(spec, k->operations)) {
-        st = kl_field_operations(call, spec->part.type, spec->n_operations, spec->operations,
-                                 k->operations != 0 ? k->operations
-                                                    : kl_key_operations_of(spec->part.type),
-                                 &operations);
+        const uint32_t otherwise =
+            k->operations != 0 ? k->operations : kl_key_operations_of(spec->part.type);
+
+        st = spec->keep_operations && spec->kept != NULL
+                 ? keep_operations(call, spec, k->operations, &operations)
+                 : kl_field_operations(call, spec->part.type, spec->n_operations, spec->operations,
+                                       otherwise, &operations);
     }
     if (st == KL_OK) {
         spec->attributes = (Kluis__Store__Attributes)KLUIS__STORE__ATTRIBUTES__INIT;
@@ -461,6 +488,54 @@ static enum kl_status check_spec(struct kl_call *call, const char *vault, const 
     return st == KL_OK && kl_key_call(call) == NULL ? KL_NO_MEMORY : st;
 }
 
+/* Reads the current version of the requested key. *out is NULL if there is no such key. */
+static enum kl_status read_current(struct kl_call *call, const Kluis__Store__VersionMeta **out)
+{
+    struct kl_object_records found;
+    enum kl_status st = kl_requested_object_in(call, &call->read->view, KL_WANT_LIVE, &found);
+
+    st = st == KL_OK ? kl_object_version(call, found.object, NULL, &found.version) : st;
+    *out = st == KL_OK ? found.version->meta : NULL;
+    return st == KL_NOT_FOUND || st == KL_VAULT_NOT_FOUND ? KL_OK : st;
+}
+
+static enum kl_status read_kept(struct kl_call *call, struct key_spec *spec)
+{
+    const Kluis__Store__VersionMeta *current = NULL;
+    const enum kl_status st = read_current(call, &current);
+
+    spec->kept = current == NULL ? NULL : current->key;
+    return st;
+}
+
+/* Sets spec->wanted from the request, and from the settings that it keeps. */
+static enum kl_status choose_type(struct kl_call *call, const Kluis__V1__KeyCreateRequest *req,
+                                  struct key_spec *spec)
+{
+    const Kluis__Store__KeyPart *kept = spec->kept;
+    const char *curve = req->curve;
+    uint32_t bits = req->key_size;
+    bool hsm = false;
+    uint32_t type = kl_key_type_of(req->key_type, &hsm);
+
+    if (kept == NULL || type == 0) {
+        return kl_field_key_type(call, req->key_type, bits, curve, &spec->wanted);
+    }
+    type = req->keep_type ? kept->type : type;
+    hsm = hsm || (req->keep_hsm && kept->hsm);
+    if (req->keep_type && type == KL_KEY_EC && bits >= RSA_BITS_MIN) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "key_size",
+                             "the current version is an EC key, which has a curve instead of a "
+                             "size; choose a curve, or another type as with --kty RSA");
+    }
+    if (req->keep_size && type == kept->type) {
+        bits = bits == 0 && type != KL_KEY_EC ? kept->bits : bits;
+        curve = curve[0] == '\0' ? kl_key_curve_name(kept->curve) : curve;
+    }
+    return kl_field_key_type(call, hsm ? kl_key_hsm_type_name(type) : kl_key_type_name(type), bits,
+                             curve, &spec->wanted);
+}
+
 enum kl_status kl_plan_key_create(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__KeyCreateRequest *req = (const void *)call->request;
@@ -472,16 +547,21 @@ enum kl_status kl_plan_key_create(struct kl_call *call, struct kl_plan *plan)
                             .n_operations = req->n_operations,
                             .operations = req->operations,
                             .curve = req->curve,
-                            .if_updated_ms = req->if_updated_ms};
+                            .if_updated_ms = req->if_updated_ms,
+                            .keep_operations = req->keep_operations};
     uint32_t operations;
     enum kl_status st = check_spec(call, req->vault, req->name, &spec);
 
-    if (st == KL_OK) {
-        st = kl_field_key_type(call, req->key_type, req->key_size, req->curve, &spec.wanted);
+    if (st == KL_OK &&
+        (req->keep_hsm || req->keep_operations || req->keep_type || req->keep_size)) {
+        st = read_kept(call, &spec);
     }
+    st = st == KL_OK ? choose_type(call, req, &spec) : st;
     st = st == KL_OK && spec.wanted.hsm ? kl_call_needs_hsm(call) : st;
-    /* Validate the operations now, before the slow key generation. */
-    if (st == KL_OK && !is_exchange_key(&spec, 0)) {
+    if (st == KL_OK && spec.keep_operations && spec.kept != NULL) {
+        kl_key_call(call)->operations = spec.kept->operations & KL_KEY_IMPORT;
+    } else if (st == KL_OK && !is_exchange_key(&spec, 0)) {
+        /* Validate the operations now, before the slow key generation. */
         st = kl_field_operations(call, spec.wanted.type, req->n_operations, req->operations, 0,
                                  &operations);
     }
@@ -499,14 +579,16 @@ static enum kl_status plan_import(struct kl_call *call, bool to_hsm, struct kl_p
                             .n_operations = req->n_operations,
                             .operations = req->operations,
                             .curve = req->curve,
-                            .to_hsm = to_hsm,
-                            .if_updated_ms = req->if_updated_ms};
+                            .if_updated_ms = req->if_updated_ms,
+                            .keep_operations = req->keep_operations};
     const bool given = req->has_password || req->password[0] != 0;
     struct kl_flaw flaw = {.field = ""};
     enum kl_status st = check_spec(call, req->vault, req->name, &spec);
     struct kl_key_call *k = st == KL_OK ? kl_key_call(call) : NULL;
 
-    st = st == KL_OK && to_hsm ? kl_call_needs_hsm(call) : st;
+    st = st == KL_OK && (req->keep_hsm || req->keep_operations) ? read_kept(call, &spec) : st;
+    spec.to_hsm = to_hsm || (req->keep_hsm && spec.kept != NULL && spec.kept->hsm);
+    st = st == KL_OK && spec.to_hsm ? kl_call_needs_hsm(call) : st;
     if (st != KL_OK) {
         return st;
     }
@@ -520,7 +602,7 @@ static enum kl_status plan_import(struct kl_call *call, bool to_hsm, struct kl_p
                           &k->operations, &flaw);
     }
     st = kl_call_flaw(call, st, &flaw);
-    st = st == KL_OK && !to_hsm ? check_imported(call, kl_pkey_public(k->key)) : st;
+    st = st == KL_OK && !spec.to_hsm ? check_imported(call, kl_pkey_public(k->key)) : st;
     return st == KL_OK ? kl_object_make(call, make_requested, &spec, plan) : st;
 }
 
@@ -588,6 +670,19 @@ static enum kl_status answer_policy(struct kl_call *call,
     return kl_respond(call, "policy", p);
 }
 
+/* Sets never_expires in the response of GetPolicy or SetPolicy, which have the same layout. */
+static enum kl_status answer_expiry(struct kl_call *call)
+{
+    Kluis__V1__KeyGetPolicyResponse *r = kl_response(call);
+    const Kluis__Store__VersionMeta *current = NULL;
+    const enum kl_status st = r == NULL ? KL_NO_MEMORY : read_current(call, &current);
+
+    if (current != NULL) {
+        r->never_expires = current->attributes->expires_s == 0;
+    }
+    return st;
+}
+
 enum kl_status kl_plan_key_get_policy(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__KeyGetPolicyRequest *req = (const void *)call->request;
@@ -596,6 +691,7 @@ enum kl_status kl_plan_key_get_policy(struct kl_call *call, struct kl_plan *plan
 
     plan->step = KL_STEP_REPLY;
     st = st == KL_OK ? kl_requested_object(call, KL_WANT_LIVE, &found) : st;
+    st = st == KL_OK ? answer_expiry(call) : st;
     return st == KL_OK ? answer_policy(call, found.object->lifetime) : st;
 }
 
@@ -626,6 +722,7 @@ enum kl_status kl_plan_key_set_policy(struct kl_call *call, struct kl_plan *plan
         st = kl_field_lifetime(call, false, policy->n_actions, policy->actions,
                                policy->expires_after, &lifetime);
     }
+    st = st == KL_OK ? answer_expiry(call) : st;
     if (st != KL_OK) {
         return st;
     }

@@ -320,6 +320,27 @@ static void check_without_token(struct tokens *t)
                  "no token is configured");
 }
 
+/* The node itself keeps the versions of an HSM key in the HSM, so the caller need not read it. */
+static void check_kept_in_token(struct tokens *t, const char *name)
+{
+    static const struct kluis_key_options options = {.type = "EC"};
+    static const struct kluis_call_options call = {.size = sizeof call,
+                                                   .flags = KLUIS_CALL_KEEP_HSM};
+    struct kluis_key *created = NULL, *imported = NULL;
+    char path[PATH_LEN], pem[TEXT_LEN];
+    const size_t n = read_file(pem_file(path), pem, sizeof pem);
+
+    CHECK_EQ(kluis_key_create_ex(t->client, VAULT, name, &options, &call, CALL_MS, &created),
+             KLUIS_OK);
+    CHECK_EQ(
+        kluis_key_import_ex(t->client, VAULT, name, pem, n, NULL, NULL, &call, CALL_MS, &imported),
+        KLUIS_OK);
+    check_says(created->type, "EC-HSM");
+    check_says(imported->type, "EC-HSM");
+    kluis_key_free(created);
+    kluis_key_free(imported);
+}
+
 /* Every problem with the PKCS#11 token is reported, and affects only HSM keys. */
 TEST(hsm_keys, without_the_right_token)
 {
@@ -328,6 +349,7 @@ TEST(hsm_keys, without_the_right_token)
     tokens_begin(&t, 1, VAULT);
     CHECK_EQ(create(&t, "hard", "EC-HSM"), KLUIS_OK);
     CHECK_EQ(create(&t, "soft", "EC"), KLUIS_OK);
+    check_kept_in_token(&t, "hard");
     softhsm_pull(t.dirs[0]);
     check_error(sign(&t, "hard"), KLUIS_IO, "no token with the label kluis");
     check_error(create(&t, "more", "RSA-HSM"), KLUIS_IO, "no token with the label kluis");

@@ -21,14 +21,24 @@ def openssl(words, data=None):
     return subprocess.run(["openssl", *words.split()], input=data, check=True, capture_output=True).stdout
 
 
-def kluis(words, *more, code=0, says="", data=None):
+def kluis(words, *more, code=0, says="", data=None, env=None):
     """Runs a command, with `data` in the file `input`. It must print `says` as a message, or else none."""
     if data is not None:
         Path("input").write_bytes(data)
     done = subprocess.run(["kluis", *words.split(), *more, "--vault-name", "team", "-o", "json"], text=True,
-                          capture_output=True)
+                          capture_output=True, env=env)
     assert done.returncode == code and (says in done.stderr if says else not done.stderr), done
     return json.loads(done.stdout or "null")
+
+
+def service(name, permissions):
+    """Returns the environment of a principal that has only these permissions."""
+    def run(words):
+        return json.loads(subprocess.run(["kluis", *words.split(), "-o", "json"], check=True, capture_output=True).stdout)
+
+    made = run(f"principal create --name {name}")
+    run(f"vault set-policy --name team --spn {name} {permissions}")
+    return dict(os.environ, KLUIS_TOKEN_FILE="", KLUIS_CLIENT_ID=made["appId"], KLUIS_CLIENT_SECRET=made["password"])
 
 
 def b64(data):
@@ -145,12 +155,29 @@ def key_imports(c):
         (key("www") + openssl("pkey -pubout -in shop.key"), "belongs to another key"),
         (bare + openssl("pkey -outform DER -in shop.key"), "further data follows the private key"),
         (json.dumps(jwk | {"exp": 1}).encode(), 'the member "exp" of the key is not supported'),
+        (json.dumps(jwk | {"x5c": [b64(der(c["www"]))]}).encode(), "holds a certificate"),
+        (json.dumps(jwk | {"alg": "HS256"}).encode(), "none of the operations of this type"),
+        (json.dumps(jwk | {"use": "sig"}).encode(), "none of the operations of this type"),
     ):
         kluis("key import --name bare --pem-file input", code=7, says=says, data=data)
     assert not ask("team.vault", "GET", "/keys/bare").ok
     for data in bare + b"\n", openssl("pkey -pubout -in www.key") + key("www") * 2:
         kluis("key import --name bare --pem-file input", data=data)
-    kluis("key import --name aes --pem-file input", says='"alg"', data=json.dumps(jwk | {"alg": "A256KW"}).encode())
+    for more, operations in (
+        ({"use": "enc"}, ["encrypt", "decrypt", "wrapKey", "unwrapKey"]),
+        ({"alg": "A256KW"}, ["wrapKey", "unwrapKey"]),
+        ({"use": "enc", "key_ops": ["decrypt", "unwrapKey"]}, ["unwrapKey"]),
+    ):
+        made = kluis("key import --name aes --pem-file input", data=json.dumps(jwk | more).encode())
+        assert made["key"]["keyOps"] == operations, made
+
+
+def plaintexts():
+    kluis("key create --name text --kty oct")
+    use = "--name text --algorithm A256KW"
+    sealed = kluis(f"key wrap {use} --file input", data=b"\xe4" * 16)["result"]
+    kluis(f"key unwrap {use} --data-type plaintext --value {sealed}", code=7, says="not UTF-8")
+    assert kluis(f"key unwrap {use} --value {sealed}")["result"] == b64(b"\xe4" * 16)
 
 
 def new_certificate_versions(c):
@@ -186,6 +213,49 @@ def new_certificate_versions(c):
     assert must("GET", "/certificates/kept/policy") == before
 
 
+def pending_certificates(c):
+    policy = {"issuer": {"name": "Unknown"}, "key_props": {"kty": "EC", "exportable": False},
+              "x509_props": {"subject": "CN=waits"},
+              "lifetime_actions": [{"action": "EmailContacts", "trigger": {"days_before_expiry": 9}}]}
+    for name in "waits", "waits-too":
+        kluis(f"certificate create --name {name} --policy", json.dumps(policy))
+    kept = kluis("certificate import --name waits --file input", data=key("www") + c["www"])["policy"]
+    assert not kept["keyProperties"]["exportable"] and kept["lifetimeActions"][0]["trigger"]["daysBeforeExpiry"] == 9
+    silent = policy | {"issuer": {"name": "Self"}, "key_props": {"kty": "EC"}}
+    kluis("certificate create --name waits-too --policy", json.dumps(silent))
+    assert not must("GET", "/certificates/waits-too/policy")["key_props"]["exportable"]
+
+
+def imported_policies(c):
+    def key_of(policy):
+        return [policy["keyProperties"][name] for name in ("keyType", "keySize", "curve")]
+
+    def change(policy, **expected):
+        return kluis("certificate set-attributes --name hosts --policy", json.dumps(policy), **expected)
+
+    for given, stored in (
+        ({"keySize": 3072}, ["RSA", 3072, None]), ({"keyType": "EC", "curve": "P-384"}, ["EC", None, "P-384"]),
+        ({"exportable": True}, ["EC", None, "P-256"]),
+    ):
+        made = kluis("certificate import --name future --file input --policy", json.dumps({"keyProperties": given}),
+                     data=key("www") + c["www"])
+        assert key_of(made["policy"]) == stored, made
+
+    names = ",".join(f"DNS:h{i}.example" for i in range(101))
+    many = sign("many", "issuing", f"{LEAF}subjectAltName = {names}\n").encode()
+    before = kluis("certificate import --name hosts --file input", data=key("many") + many)["policy"]
+    csr = base64.b64decode(kluis("certificate create --name hosts")["csr"])
+    assert openssl("req -inform DER -noout -text", csr).count(b"DNS:") == 101
+
+    after = change({"x509_props": {"subject": "CN=b"}})["policy"]
+    before["x509CertificateProperties"] |= {"subject": "CN=b", "keyUsage": ["digitalSignature"]}
+    assert after | {"attributes": 0} == before | {"attributes": 0}, (before, after)
+    assert key_of(change({"key_props": {"kty": "RSA"}})["policy"]) == ["RSA", 2048, None]
+    cleared = change({"x509_props": {"sans": {"dns_names": []}}})["policy"]["x509CertificateProperties"]
+    assert not cleared["subjectAlternativeNames"]["dnsNames"]
+    change({"issuer": {"name": "absent"}}, code=7, says="an issuer of this vault")
+
+
 def kept_internal_issuer(c):
     ca = {"key_props": {"kty": "EC", "exportable": False},
           "x509_props": {"subject": "CN=whole", "basic_constraints": {"ca": True}}}
@@ -197,26 +267,36 @@ def kept_internal_issuer(c):
     new = "certificate import --name issued --file input"
     kluis(new, code=7, says="cannot keep its issuer", data=key("shop") + c["shop"])
     assert kluis(new, data=key("www") + c["www"])["policy"]["issuerParameters"]["name"] == "whole"
-    assert kluis("certificate create --name issued")["status"] == "completed"
+    made = kluis("certificate create --name issued")
+    assert (made["status"], made["issuerParameters"]["name"]) == ("completed", "whole")
+    kluis("certificate create --name issued --validity 2 --policy", json.dumps(policy))
+    kluis("certificate create --name issued --validity 4 --policy", json.dumps(policy), code=10, says="only 90 days")
 
 
-def new_key_versions():
-    def summary(words):
-        made = kluis(f"key {words} --name narrow")["key"]
-        return made["kty"], made["crv"], made["keyOps"]
+def new_key_versions(name, env):
+    def summary(words, **expected):
+        made = kluis(f"key {words} --name {name}", env=env, **expected)
+        return made and (made["key"]["kty"], made["key"]["crv"], made["key"]["keyOps"])
 
-    kluis("key create --name narrow --kty ECDSA --curve P-256", code=7, says="must be RSA, EC or oct")
+    summary("create --kty ECDSA --curve P-256", code=7, says="must be RSA, EC or oct")
     assert summary("create --kty EC --curve P-384 --ops verify") == summary("create") == ("EC", "P-384", ["verify"])
+    kluis(f"key set-attributes --name {name} --enabled false")
+    summary("create --size 4096", code=7, says="current version is an EC key")
+    summary("create --kty oct", code=7, says="operations that the current version permits")
+    assert summary("create --kty EC --size 2048") == ("EC", "P-384", ["verify"])
     assert summary("import --pem-file www.key") == ("EC", "P-256", ["verify"])
     assert summary("create --curve P-521 --ops sign verify") == ("EC", "P-521", ["sign", "verify"])
     assert "wrapKey" in summary("create --kty oct")[2]
+    assert summary("import --pem-file pss.key --ops decrypt sign")[2] == ["decrypt", "sign"]
+    assert summary("import --pem-file pss.key")[2] == ["sign"]
+    summary("create --kty EC")
 
     policy = {"expiresIn": "P90D", "lifetimeActions": [{"action": "Rotate", "timeBeforeExpiry": "P30D"}]}
-    kluis("key rotation-policy update --name narrow --value", json.dumps(policy), code=10, says="never rotates")
-    kluis("key rotation-policy show --name narrow", says="never rotates")
-    kluis("key rotate --name narrow")
-    kluis("key rotation-policy show --name narrow")
-    kluis("key rotation-policy update --name narrow --value", json.dumps(policy))
+    kluis(f"key rotation-policy update --name {name} --value", json.dumps(policy), env=env, code=10, says="never rotates")
+    kluis(f"key rotation-policy show --name {name}", env=env, says="never rotates")
+    kluis(f"key rotate --name {name}")
+    kluis(f"key rotation-policy show --name {name}", env=env)
+    kluis(f"key rotation-policy update --name {name} --value", json.dumps(policy), env=env)
 
 
 def key_sets():
@@ -240,8 +320,13 @@ def main():
     merges(c)
     key_imports(c)
     new_certificate_versions(c)
+    pending_certificates(c)
+    imported_policies(c)
     kept_internal_issuer(c)
-    new_key_versions()
+    plaintexts()
+    openssl("genpkey -algorithm RSA-PSS -out pss.key")
+    new_key_versions("narrow", None)
+    new_key_versions("unread", service("rotator", "--key-permissions create import getrotationpolicy setrotationpolicy"))
     key_sets()
 
 
