@@ -12,7 +12,6 @@
 
 #include "common/key_types.h"
 
-#include <openssl/x509.h>
 #include <string.h>
 #include <strings.h>
 
@@ -429,17 +428,6 @@ static int repeat_kept(struct kl_cli *cli, const struct kluis_call_options *call
     return KL_CLI_OK;
 }
 
-static bool is_self_issued(const struct kluis_certificate *c)
-{
-    const uint8_t *p = c->der;
-    X509 *x = d2i_X509(NULL, &p, (long)c->der_len);
-    const bool self =
-        x != NULL && X509_NAME_cmp(X509_get_subject_name(x), X509_get_issuer_name(x)) == 0;
-
-    X509_free(x);
-    return self;
-}
-
 static bool has_other_key(const struct kluis_certificate_policy *is,
                           const struct kluis_certificate_policy *sent)
 {
@@ -464,10 +452,6 @@ static void check_kept(struct kl_cli *cli, const struct kept *kept,
             cli, "the new version is exportable, whatever the earlier one was: the node runs an "
                  "earlier release, and the caller may not read the policy; grant "
                  "certificates/get, or give --policy with exportable");
-    } else if (sent == &kept->for_import && sent->issuer == NULL && is_self_issued(c)) {
-        kl_cli_fall_short(
-            cli, "the issuer is now Unknown instead of Self, because the node runs an earlier "
-                 "release; change it back with kluis certificate set-attributes --policy");
     } else if (sent != NULL && has_other_key(c->policy, sent)) {
         kl_cli_fall_short(
             cli, "--policy: the key properties are those of the file, because the node runs an "

@@ -200,9 +200,6 @@ void kluis_certificate_request_free(struct kluis_certificate_request *request)
 
 /* ---------------------------------------------------------------- create, import, merge, update */
 
-/* These are bits of CertificatePolicy.written_empty. */
-enum { NO_IP_ADDRESSES = 8, NO_URIS = 16, NO_EKUS = 32 };
-
 /* The caller's policy as a protobuf message. The strings are borrowed. */
 struct wish {
     Kluis__V1__CertificatePolicy policy;
@@ -255,10 +252,10 @@ static enum kl_status add_names(const struct kluis_policy_extras *from,
                                     &to->ip_addresses, &to->n_ip_addresses);
 
     if (from->ip_addresses != NULL && from->ip_addresses_n == 0) {
-        to->written_empty |= NO_IP_ADDRESSES;
+        to->written_empty |= KL_NO_IP_ADDRESSES;
     }
     if (from->uris != NULL && from->uris_n == 0) {
-        to->written_empty |= NO_URIS;
+        to->written_empty |= KL_NO_URIS;
     }
     return st == KL_OK ? kl_texts_in(from->uris, from->uris_n, "uris", &to->uris, &to->n_uris) : st;
 }
@@ -724,7 +721,7 @@ static enum kluis_status set_policy(struct kluis_client *client, const char *vau
         message.policy = &extras.wish.policy;
         if ((call->flags & KLUIS_CALL_KEEP_POLICY) != 0) {
             message.if_updated_ms = policy->updated_ms;
-            message.policy->written_empty |= policy->ekus_n == 0 ? NO_EKUS : 0;
+            message.policy->written_empty |= policy->ekus_n == 0 ? KL_NO_EKUS : 0;
         }
         st = kl_ask(client, &ask, &message, &response);
     }

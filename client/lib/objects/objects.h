@@ -12,6 +12,9 @@
 
 #include "client/lib/request.h"
 
+/* These are bits of CertificatePolicy.written_empty. */
+enum { KL_NO_IP_ADDRESSES = 8, KL_NO_URIS = 16, KL_NO_EKUS = 32 };
+
 enum kl_object_call {
     KL_OBJECT_GET,
     KL_OBJECT_DELETE,

@@ -31,13 +31,15 @@ def kluis(words, *more, code=0, says="", data=None, env=None):
     return json.loads(done.stdout or "null")
 
 
-def service(name, permissions):
-    """Returns the environment of a principal that has only these permissions."""
-    def run(words):
-        return json.loads(subprocess.run(["kluis", *words.split(), "-o", "json"], check=True, capture_output=True).stdout)
+def service(name, actions):
+    """Returns the environment of a principal that has only these actions on keys."""
+    def run(words, *more):
+        return json.loads(subprocess.check_output(["kluis", *words.split(), *more, "-o", "json", "--only-show-errors"]))
 
     made = run(f"principal create --name {name}")
-    run(f"vault set-policy --name team --spn {name} {permissions}")
+    role = {"Name": name, "DataActions": [f"Microsoft.KeyVault/vaults/{action}" for action in actions.split()]}
+    run("role definition create --role-definition", json.dumps(role))
+    run(f"role assignment create --assignee {name} --role {name} --scope /")
     return dict(os.environ, KLUIS_TOKEN_FILE="", KLUIS_CLIENT_ID=made["appId"], KLUIS_CLIENT_SECRET=made["password"])
 
 
@@ -326,7 +328,9 @@ def main():
     plaintexts()
     openssl("genpkey -algorithm RSA-PSS -out pss.key")
     new_key_versions("narrow", None)
-    new_key_versions("unread", service("rotator", "--key-permissions create import getrotationpolicy setrotationpolicy"))
+    rotator = service("rotator", "keys/create/action keys/import/action keyrotationpolicies/*")
+    new_key_versions("unread", rotator)
+    kluis("key show --name unread", env=rotator, code=5, says="FORBIDDEN")
     key_sets()
 
 
