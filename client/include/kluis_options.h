@@ -38,8 +38,8 @@ struct kluis_open_options {
 KLUIS_API enum kluis_status kluis_open_with(const struct kluis_open_options *options,
                                             struct kluis_client **out, char *err, size_t err_len);
 
-/* Makes kluis_certificate_list_ex() include certificates whose first version is waiting to be
- * signed. They have no `der`. */
+/* Makes kluis_certificate_list_ex() and kluis_certificate_get_ex() include certificates whose first
+ * version is waiting to be signed. They have no `der`. */
 #define KLUIS_CALL_INCLUDE_PENDING UINT64_C(1)
 /* Makes kluis_certificate_delete_request_ex() delete the completed request of the current version
  * if no request is pending. */
@@ -159,7 +159,7 @@ KLUIS_API enum kluis_status kluis_key_import_ex(struct kluis_client *client, con
                                                 const struct kluis_call_options *call,
                                                 uint32_t timeout_ms, struct kluis_key **out);
 
-/* Works like kluis_certificate_get(). Accepts `read`. */
+/* Works like kluis_certificate_get(). Accepts `read` and KLUIS_CALL_INCLUDE_PENDING. */
 KLUIS_API enum kluis_status kluis_certificate_get_ex(struct kluis_client *client, const char *vault,
                                                      const char *name, const char *version,
                                                      const struct kluis_call_options *call,

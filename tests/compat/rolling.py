@@ -140,7 +140,8 @@ def check_new_versions(cluster):
         Path(f"{name}.json").write_text(json.dumps({
             "key_props": {"kty": "EC", "exportable": exportable}, "x509_props": {"subject": "CN=www"},
             "lifetime_actions": [{"action": "AutoRenew", "trigger": {"days_before_expiry": 9}}]}))
-    for words in "create -p closed.json", "create -p silent.json", "import -f www.pem", "import -f root.pem -p silent.json":
+    for words in ("create -p closed.json", "create -p silent.json", "import -f www.pem",
+                  "import -f root.pem -p silent.json"):
         assert (add(words, "kept"), policy("kept")) == (0, (False, 9)), words
     assert add('import -f www.pem -p {"key_props":{"kty":"RSA"}}', "other-key") == 10
 

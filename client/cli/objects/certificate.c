@@ -592,10 +592,19 @@ int kl_cli_certificate_show(struct kl_cli *cli)
     return finish(cli, st, certificate);
 }
 
-/* Applies --policy to the stored policy. If `order_known`, that has the certificate's
- * preserveCertOrder, which cannot change here. Returns an exit code. */
-static int change_policy(struct kl_cli *cli, const struct kluis_certificate_policy *stored,
-                         bool order_known)
+static enum kluis_status get_even_pending(struct kl_cli *cli, const char *version,
+                                          struct kluis_certificate **out)
+{
+    static const struct kluis_call_options call = {.size = sizeof call,
+                                                   .flags = KLUIS_CALL_INCLUDE_PENDING};
+
+    return kluis_certificate_get_ex(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), version,
+                                    &call, 0, out);
+}
+
+/* Applies --policy to the stored policy, whose preserveCertOrder cannot change. Returns an exit
+ * code. */
+static int change_policy(struct kl_cli *cli, const struct kluis_certificate_policy *stored)
 {
     struct kluis_certificate_policy *policy = NULL;
     struct kluis_policy_extras extras;
@@ -607,8 +616,7 @@ static int change_policy(struct kl_cli *cli, const struct kluis_certificate_poli
     if (code != KL_CLI_OK) {
         return code;
     }
-    if (order_known &&
-        extras.preserve_order != kluis_certificate_policy_extras(stored)->preserve_order) {
+    if (extras.preserve_order != kluis_certificate_policy_extras(stored)->preserve_order) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
                                "--policy: preserveCertOrder changes only with certificate create "
                                "or certificate import; remove it from the policy");
@@ -624,20 +632,12 @@ static int change_policy(struct kl_cli *cli, const struct kluis_certificate_poli
 
 static int set_policy(struct kl_cli *cli)
 {
-    const char *vault = kl_cli_vault_of(cli);
-    const char *name = kl_cli_name_of(cli);
-    struct kluis_certificate_policy *pending = NULL;
     struct kluis_certificate *now = NULL;
-    enum kluis_status st = kluis_certificate_get(cli->client, vault, name, NULL, 0, &now);
-    const bool issued = st == KLUIS_OK && now->policy != NULL;
-    int code;
+    const enum kluis_status st = get_even_pending(cli, NULL, &now);
+    const int code = st == KLUIS_OK && now->policy != NULL
+                         ? change_policy(cli, now->policy)
+                         : kl_cli_failed(cli, st == KLUIS_OK ? KLUIS_PROTOCOL : st);
 
-    if (!issued && (st == KLUIS_OK || st == KLUIS_NOT_FOUND)) {
-        st = kluis_certificate_get_policy(cli->client, vault, name, 0, &pending);
-    }
-    code = st == KLUIS_OK ? change_policy(cli, issued ? now->policy : pending, issued)
-                          : kl_cli_failed(cli, st);
-    kluis_certificate_policy_free(pending);
     kluis_certificate_free(now);
     return code;
 }
@@ -668,7 +668,7 @@ int kl_cli_certificate_set_attributes(struct kl_cli *cli)
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
-    st = kluis_certificate_get(cli->client, vault, name, a->text[KL_OPT_VERSION], 0, &certificate);
+    st = get_even_pending(cli, a->text[KL_OPT_VERSION], &certificate);
     return finish(cli, st, certificate);
 }
 

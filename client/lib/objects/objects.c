@@ -29,7 +29,10 @@ static struct kl_request request_of(enum kl_object_call call, const struct kl_ob
 static enum kl_status begin(enum kl_object_call call, const struct kl_object *object,
                             struct kluis_call_options *options)
 {
-    const uint64_t pending = call == KL_OBJECT_LIST ? KLUIS_CALL_INCLUDE_PENDING : 0;
+    const uint64_t pending =
+        call == KL_OBJECT_LIST || (call == KL_OBJECT_GET && object->kind->has_pending)
+            ? KLUIS_CALL_INCLUDE_PENDING
+            : 0;
     const uint64_t accepted =
         call == KL_OBJECT_RESTORE ? KLUIS_CALL_WITH_ACCESS : KL_CALL_READ | pending;
 
@@ -42,10 +45,12 @@ static enum kl_status begin(enum kl_object_call call, const struct kl_object *ob
 }
 
 /* Packs a request that holds only a vault, an object name and an optional version. */
-static enum kl_status pack_named(struct kl_request *request, const struct kl_object *object)
+static enum kl_status pack_named(struct kl_request *request, const struct kl_object *object,
+                                 uint64_t flags)
 {
-    Kluis__V1__SecretGetRequest message = KLUIS__V1__SECRET_GET_REQUEST__INIT;
+    Kluis__V1__CertificateGetRequest message = KLUIS__V1__CERTIFICATE_GET_REQUEST__INIT;
 
+    message.include_pending = object->is_explicit && (flags & KLUIS_CALL_INCLUDE_PENDING) != 0;
     message.vault = kl_pb_text(object->vault);
     message.name = kl_pb_text(object->name);
     message.version = kl_pb_text(object->version == NULL ? "" : object->version);
@@ -99,7 +104,7 @@ enum kluis_status kl_object_run(struct kluis_client *client, enum kl_object_call
     if (object->is_explicit) {
         request.read = kl_read_explicit(client, &options);
     }
-    st = pack_named(&request, object);
+    st = pack_named(&request, object, options.flags);
     if (st == KL_OK) {
         st = kl_object_wait(client, object->kind, &request, call == KL_OBJECT_GET, out);
     }
@@ -187,7 +192,7 @@ enum kluis_status kl_object_start(struct kluis_client *client, enum kl_object_ca
     if (object->is_explicit) {
         request.read = kl_read_explicit(client, &options);
     }
-    st = pack_named(&request, object);
+    st = pack_named(&request, object, options.flags);
     if (st == KL_OK) {
         st = kl_object_send(client, object->kind, &request, call == KL_OBJECT_GET, done, arg);
     }
@@ -293,7 +298,7 @@ enum kluis_status kl_object_backup(struct kluis_client *client, const struct kl_
         return kl_finish(st);
     }
     request = request_of(KL_OBJECT_BACKUP, object, timeout_ms);
-    st = pack_named(&request, object);
+    st = pack_named(&request, object, 0);
     if (st == KL_OK) {
         st = kl_request_run(client, &request, &kluis__v1__certificate_backup_response__descriptor,
                             &response);

@@ -221,6 +221,8 @@ def pending_certificates(c):
               "lifetime_actions": [{"action": "EmailContacts", "trigger": {"days_before_expiry": 9}}]}
     for name in "waits", "waits-too":
         kluis(f"certificate create --name {name} --policy", json.dumps(policy))
+    changed = kluis("certificate set-attributes --name waits --policy", json.dumps({"key_props": {"reuse_key": True}}))
+    assert changed["cer"] is None and changed["policy"]["keyProperties"]["reuseKey"], changed
     kept = kluis("certificate import --name waits --file input", data=key("www") + c["www"])["policy"]
     assert not kept["keyProperties"]["exportable"] and kept["lifetimeActions"][0]["trigger"]["daysBeforeExpiry"] == 9
     silent = policy | {"issuer": {"name": "Self"}, "key_props": {"kty": "EC"}}
@@ -294,7 +296,8 @@ def new_key_versions(name, env):
     summary("create --kty EC")
 
     policy = {"expiresIn": "P90D", "lifetimeActions": [{"action": "Rotate", "timeBeforeExpiry": "P30D"}]}
-    kluis(f"key rotation-policy update --name {name} --value", json.dumps(policy), env=env, code=10, says="never rotates")
+    kluis(f"key rotation-policy update --name {name} --value", json.dumps(policy), env=env, code=10,
+          says="never rotates")
     kluis(f"key rotation-policy show --name {name}", env=env, says="never rotates")
     kluis(f"key rotate --name {name}")
     kluis(f"key rotation-policy show --name {name}", env=env)
