@@ -176,4 +176,7 @@ struct kl_log_options kl_config_log(const struct kl_config *config);
  * configuration that was parsed successfully. */
 const struct kl_config_node *kl_config_self(const struct kl_config *config);
 
+/* Returns true if a key seems to have been pasted in place of a path. No message may quote it. */
+bool kl_config_looks_like_key(const char *value);
+
 #endif

@@ -10,6 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 static const char digits[] = "0123456789";
 
@@ -143,12 +144,31 @@ static const char *victim_of(const struct kl_config *c, const char *file, const 
                : NULL;
 }
 
+/* Returns an error for a value that names no file and is probably no path, or else NULL. */
+static const char *misused_path(const struct kl_config *c)
+{
+    if (c->pkcs11_pin_file[0] != '\0' && strchr(c->pkcs11_pin_file, '/') == NULL &&
+        access(c->pkcs11_pin_file, F_OK) != 0) {
+        return "pkcs11_pin_file: there is no such file; write the path of the file, and not the "
+               "PIN";
+    }
+    return strchr(c->backup_command, ' ') != NULL && access(c->backup_command, F_OK) != 0
+               ? "backup_command: there is no such program, and the value cannot have arguments; "
+                 "put them in a script"
+               : NULL;
+}
+
 enum kl_status kl_config_check_files(const struct kl_config *c, const char *file, char *err,
                                      size_t err_len)
 {
+    const char *misuse = misused_path(c);
     const char *key = "log_file";
     const char *victim = victim_of(c, file, c->log_file);
 
+    if (misuse != NULL) {
+        (void)snprintf(err, err_len, "%s: %s", file, misuse);
+        return KL_INVALID_ARGUMENT;
+    }
     if (victim == NULL && strcmp(c->audit_file, "off") != 0) {
         key = "audit_file";
         victim = victim_of(c, file, c->audit_file);

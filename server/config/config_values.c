@@ -7,6 +7,7 @@
 #include "common/proxies.h"
 
 #include <assert.h>
+#include <fnmatch.h>
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -61,6 +62,11 @@ static enum kl_status set_text(const struct kl_config_parser *p, const struct kl
     return KL_OK;
 }
 
+static bool all_of(const char *text, size_t n, const char *allowed)
+{
+    return strspn(text, allowed) >= n;
+}
+
 static bool is_one_of(const char *value, const char *const *words)
 {
     while (*words != NULL && strcasecmp(*words, value) != 0) {
@@ -87,6 +93,18 @@ static enum kl_status check_not_off(const struct kl_config_parser *p,
                                   : "for the default, remove this line");
 }
 
+bool kl_config_looks_like_key(const char *value)
+{
+    enum { HEX_DIGITS_MIN = 32 };
+    bool has_digits = false;
+
+    for (const char *at = value; *at != '\0' && !has_digits; at++) {
+        has_digits = all_of(at, HEX_DIGITS_MIN, "0123456789abcdefABCDEF");
+    }
+    return strstr(value, "-----BEGIN") != NULL || strstr(value, "kluis-share.") != NULL ||
+           (has_digits && strchr(value, '/') == NULL);
+}
+
 /* Refuses what a shell or another program would interpret. Such a file can be named as ./NAME. */
 static enum kl_status set_path(const struct kl_config_parser *p, const struct kl_config_key *key,
                                const char *value, char *to)
@@ -95,13 +113,21 @@ static enum kl_status set_path(const struct kl_config_parser *p, const struct kl
                                         "enabled", "auto",     "-",       "stdout", "stderr",
                                         "syslog",  "journald", "default", NULL};
 
+    if (kl_config_looks_like_key(value)) {
+        return kl_config_bad(p, key->name,
+                             "the value looks like a key or a certificate; save it in a file, and "
+                             "write that file's path here");
+    }
     if (value[0] == '"' || value[0] == '\'') {
         return kl_config_bad(p, key->name, "the path must not be in quotes; remove them");
     }
-    if (value[0] == '~' || value[0] == '$') {
+    if (value[0] == '~' || value[0] == '$' || fnmatch("*$[{(A-Z_]*", value, 0) == 0) {
         return reject(p, key, value, "", "~ and variables are not expanded; write the full path");
     }
-    if (is_one_of(value, words)) {
+    if (strstr(value, "://") != NULL) { /* A URL is not quoted, because it may have a password. */
+        return kl_config_bad(p, key->name, "the value must be a local path, and not a URL");
+    }
+    if (is_one_of(value, words) || strstr(value, ", ") != NULL) {
         return reject(p, key, value, "it would be used as the name of a file; ",
                       strcmp(key->name, "audit_file") == 0 ? "write a path, or set audit_to"
                       : strcmp(key->name, "log_file") == 0 ? "write a path, or set log_to"
@@ -126,11 +152,6 @@ static enum kl_status set_name(const struct kl_config_parser *p, const struct kl
         kl_name_fold(value, to, key->size); /* Lower case lets UUIDs be compared byte by byte. */
     }
     return st;
-}
-
-static bool all_of(const char *text, size_t n, const char *allowed)
-{
-    return strspn(text, allowed) >= n;
 }
 
 /* Returns the length of the first n bytes of the text without the blanks at their end. */

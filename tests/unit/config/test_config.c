@@ -567,6 +567,31 @@ TEST(config, allocation_torture)
     }
 }
 
+/* A secret or a command line in place of a path is refused, and is not quoted. */
+TEST(config, secrets_are_no_paths)
+{
+    static const char *const wrong[][2] = {
+        {"geography_key_file = 0x314159265358979323846264338327950288", "looks like a key"},
+        {"https_key_file = -----BEGIN PRIVATE KEY----- a/314159", "looks like a key"},
+        {"pkcs11_module = /m\npkcs11_token = t\npkcs11_pin_file = 314159", "not the PIN"},
+        {"backup_command = /bin/true --password 314159", "cannot have arguments"},
+    };
+    static struct kl_config storage;
+    char path[512], err[512];
+
+    (void)snprintf(path, sizeof path, "%s/pasted.conf", test_dir());
+    for (size_t i = 0; i < sizeof wrong / sizeof wrong[0]; i++) {
+        FILE *f = fopen(path, "we");
+
+        CHECK(f != NULL && fprintf(f, CLUSTER THIS "%s\n" NODE1 PRINCIPAL, wrong[i][0]) > 0);
+        CHECK_EQ(fclose(f), 0);
+        CHECK_STATUS(kl_config_load(path, &storage, err, sizeof err), KL_INVALID_ARGUMENT);
+        if (strstr(err, wrong[i][1]) == NULL || strstr(err + strlen(path), "314159") != NULL) {
+            fail_msg("%s: %s", wrong[i][0], err);
+        }
+    }
+}
+
 /* A value that would silently mean something else is refused, with the way to say it. */
 TEST(config, words_are_no_names)
 {
@@ -587,6 +612,9 @@ TEST(config, words_are_no_names)
         {"[this]\naudit_file = \"\"", "must not be in quotes"},
         {"[this]\nbackup_dir = ~/backups", "not expanded"},
         {"[this]\nlog_file = $LOG", "not expanded"},
+        {"[this]\naudit_file = /log/audit-${HOSTNAME}.log", "not expanded"},
+        {"[this]\nbackup_dir = s3://bucket/kluis", "not a URL"},
+        {"[this]\naudit_file = audit.log, syslog", "set audit_to"},
         {CLUSTER THIS "audit_file = /a\naudit_to = syslog\n" NODE1 PRINCIPAL,
          "audit_to lacks file"},
     };
