@@ -34,7 +34,7 @@
 #include <unistd.h>
 
 enum {
-    ERR_LEN = 1024,
+    ERR_LEN = KL_START_WHY_LEN,
     PATH_LEN = 1200,
     WATCH_S = 5,
     /* The signal loop polls at this interval until --dev has printed that the node is ready. */
@@ -414,10 +414,10 @@ static enum kl_status seal_of(const struct arguments *a, struct kl_seal **out, c
     if (strcmp(from, "-") == 0) {
         return kl_seal_obtain(KL_SEAL_SHARES, NULL, "", out, err, err_len);
     }
-    if (strncmp(from, "kluis-share.", 12) == 0) {
+    if (!labelled && kl_config_looks_like_key(from) && access(from, F_OK) != 0) {
         (void)snprintf(err, err_len,
-                       "do not put seal shares on the command line; use %s - to "
-                       "enter them on standard input",
+                       "do not put seal shares on the command line, or a seal; name the seal's "
+                       "file, or use %s - to enter shares on standard input",
                        option);
         return KL_INVALID_ARGUMENT;
     }
@@ -691,6 +691,8 @@ static int run_node(const struct arguments *a, const char *path, struct kl_confi
         st = kl_node_start(path, config, &node, &code, err, sizeof err);
     }
     if (st != KL_OK) {
+        code =
+            code == KL_EXIT_FATAL && kl_start_lacks_access(config, err) ? KL_EXIT_DATA_DIR : code;
         kl_log(KL_LOG_ERROR, "main", "cannot start why=\"%s\"", err);
         return config->log_to == KL_LOG_TO_STDERR ? (int)code : fail(code, err);
     }

@@ -201,6 +201,7 @@ void kl_audit_free(struct kl_audit *audit);
 /* These are relative to the data directory. */
 #define KL_AUDIT_LONG_TERM_DIR  "long-term-audit"
 #define KL_AUDIT_LONG_TERM_FILE KL_AUDIT_LONG_TERM_DIR "/records.log"
+#define KL_AUDIT_COPIES_FILE    KL_AUDIT_LONG_TERM_DIR "/copies.log"
 
 enum {
     KL_AUDIT_COPIES_PART = 2, /* The copies get this fraction of the long-term log's size. */

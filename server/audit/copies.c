@@ -14,7 +14,7 @@ enum kl_status kl_copies_open(const struct kl_audit_options *o, struct kl_long_t
     own.format = KL_AUDIT_KLUIS;
     own.long_term_bytes /= KL_AUDIT_COPIES_PART;
     own.long_term_fit_bytes /= KL_AUDIT_COPIES_PART;
-    return kl_long_term_open(&own, KL_AUDIT_LONG_TERM_DIR "/copies.log", NULL, out);
+    return kl_long_term_open(&own, KL_AUDIT_COPIES_FILE, NULL, out);
 }
 
 void kl_copies_write(struct kl_long_term *c, const char *principal, struct kl_bytes lines)

@@ -2,16 +2,20 @@
 #include "server/node/checks/start.h"
 
 #include "server/node/node.h"
+#include "server/node/node_parts.h"
 
 #include <errno.h>
 #include <grp.h>
 #include <libgen.h>
 #include <limits.h>
+#include <linux/capability.h>
 #include <pwd.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/prctl.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 enum { USER_LEN = 64 };
@@ -23,23 +27,52 @@ static void print_warning(void *path, const char *line)
 
 /* ---- the node's user ---- */
 
-/* Finds the file that shows which user the node runs as. The identity file comes first, because a
- * container's volume often belongs to another user than the files in it. */
-static bool find_owned(const char *data_dir, char path[PATH_MAX], struct stat *s)
+static void folder_of(const char *path, char out[PATH_MAX])
 {
     char copy[PATH_MAX];
 
-    (void)snprintf(path, PATH_MAX, "%s/identity", data_dir);
-    if (lstat(path, s) == 0) {
+    (void)snprintf(copy, sizeof copy, "%s", path);
+    (void)snprintf(out, PATH_MAX, "%s", dirname(copy));
+}
+
+/* Finds the file that shows which user the node runs as. The identity file comes first, because a
+ * container's volume often belongs to another user than the files in it. A data_dir of root, such
+ * as a new mount, does not count if another user owns both its parent and the node's key. */
+static bool find_owned(const struct kl_config *c, bool use_identity, char path[PATH_MAX],
+                       struct stat *s)
+{
+    struct stat key;
+    bool exists;
+
+    (void)snprintf(path, PATH_MAX, "%s/identity", c->data_dir);
+    if (use_identity && lstat(path, s) == 0) {
         return true;
     }
-    (void)snprintf(path, PATH_MAX, "%s", data_dir);
-    if (stat(path, s) == 0) {
+    (void)snprintf(path, PATH_MAX, "%s", c->data_dir);
+    exists = stat(path, s) == 0;
+    if (exists && s->st_uid != 0) {
         return true;
     }
-    memcpy(copy, path, sizeof copy);
-    (void)snprintf(path, PATH_MAX, "%s", dirname(copy));
-    return stat(path, s) == 0 && (s->st_mode & S_IWOTH) == 0;
+    folder_of(c->data_dir, path);
+    return stat(path, s) == 0 && (s->st_mode & S_IWOTH) == 0 &&
+           (!exists || (stat(c->key_file, &key) == 0 && key.st_uid == s->st_uid));
+}
+
+/* Changes the user, and keeps only root's permission to lock key memory, if root has it. The usual
+ * limit on locked memory is too low, and root cannot raise it in a container. */
+static bool set_user(uid_t uid)
+{
+    struct __user_cap_header_struct header = {.version = _LINUX_CAPABILITY_VERSION_3};
+    struct __user_cap_data_struct caps[_LINUX_CAPABILITY_U32S_3] = {};
+    const uint32_t lock = CAP_TO_MASK(CAP_IPC_LOCK);
+
+    if (syscall(SYS_capget, &header, caps) != 0 || (caps[0].permitted & lock) == 0 ||
+        prctl(PR_SET_KEEPCAPS, 1, 0, 0, 0) != 0) {
+        return setuid(uid) == 0;
+    }
+    memset(caps, 0, sizeof caps);
+    caps[0].permitted = caps[0].effective = lock;
+    return setuid(uid) == 0 && syscall(SYS_capset, &header, caps) == 0;
 }
 
 /* Lets root continue as the owner of a file, and writes that user's name. */
@@ -51,12 +84,25 @@ static bool become_owner(const struct stat *s, char name[USER_LEN])
 
     if (getpwuid_r(s->st_uid, &entry, space, sizeof space, &user) != 0 || user == NULL) {
         (void)snprintf(name, USER_LEN, "%lu", (unsigned long)s->st_uid);
-        return setgroups(0, NULL) == 0 && setgid(s->st_gid) == 0 && setuid(s->st_uid) == 0;
+        return setgroups(0, NULL) == 0 && setgid(s->st_gid) == 0 && set_user(s->st_uid);
     }
     (void)snprintf(name, USER_LEN, "%s", user->pw_name);
     /* HSM libraries and rclone look for their settings in HOME. */
     return initgroups(user->pw_name, user->pw_gid) == 0 && setgid(user->pw_gid) == 0 &&
-           setuid(user->pw_uid) == 0 && setenv("HOME", user->pw_dir, 1) == 0;
+           set_user(user->pw_uid) && setenv("HOME", user->pw_dir, 1) == 0;
+}
+
+/* Returns false with a message if DATA_DIR/NAME exists, and is closed to this user. */
+static bool may_use(const struct kl_config *c, const char *name, char *err, size_t err_len)
+{
+    char path[PATH_MAX];
+
+    (void)snprintf(path, sizeof path, "%s%s", c->data_dir, name);
+    if (access(path, R_OK | W_OK) == 0 || errno != EACCES) {
+        return true;
+    }
+    (void)snprintf(err, err_len, "%.700s: %s; " KL_START_OWNER_HINT, path, strerrordesc_np(EACCES));
+    return false;
 }
 
 bool kl_start_as_owner(const struct kl_config *config, char *err, size_t err_len)
@@ -65,7 +111,7 @@ bool kl_start_as_owner(const struct kl_config *config, char *err, size_t err_len
     char user[USER_LEN];
     struct stat s;
 
-    if (geteuid() != 0 || !find_owned(config->data_dir, path, &s) || s.st_uid == 0) {
+    if (geteuid() != 0 || !find_owned(config, true, path, &s) || s.st_uid == 0) {
         return true;
     }
     if (!become_owner(&s, user)) {
@@ -77,7 +123,7 @@ bool kl_start_as_owner(const struct kl_config *config, char *err, size_t err_len
     }
     (void)kl_crypto_harden(); /* A change of user resets the protection against core dumps. */
     (void)fprintf(stderr, "kluisd: note: running as the user %s, who owns %s\n", user, path);
-    return true;
+    return may_use(config, "", err, err_len);
 }
 
 /* ---- the check ---- */
@@ -114,7 +160,57 @@ static enum kl_status check_hsm(void *path, const struct kl_config *config,
     return KL_OK;
 }
 
-static enum kl_status check(void *path, const struct kl_config *config, char why[KL_START_WHY_LEN])
+/* Checks what a node can start without. A running node has health problems for the long-term log,
+ * and must not wait for its disk. */
+static bool check_audit(void *path, const struct kl_config *config, char why[KL_START_WHY_LEN])
+{
+    static const char *const names[] = {KL_AUDIT_LONG_TERM_DIR, KL_AUDIT_LONG_TERM_FILE,
+                                        KL_AUDIT_LONG_TERM_FILE ".chain", KL_AUDIT_COPIES_FILE};
+    char file[KL_NODE_PATH_LEN];
+    char name[PATH_MAX];
+
+    if (!kl_node_audit_file(config, file) || access(config->data_dir, W_OK) != 0) {
+        return true;
+    }
+    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
+        (void)snprintf(name, sizeof name, "/%s", names[i]);
+        if (!may_use(config, name, why, KL_START_WHY_LEN)) {
+            return false;
+        }
+    }
+    folder_of(file, name);
+    if (access(name, W_OK) != 0) {
+        (void)snprintf(why, KL_START_WHY_LEN,
+                       "the node cannot rotate audit_file in %.700s: %s; let its user write to "
+                       "that directory, unless another program rotates the file",
+                       name, strerrordesc_np(errno));
+        print_warning(path, why);
+    }
+    return true;
+}
+
+/* Checks that the node's user can read the configuration. A file in a directory that is closed to
+ * that user is probably a draft, which has yet to be installed. */
+static bool check_readable(const char *path, char why[KL_START_WHY_LEN])
+{
+    struct stat s;
+
+    if (access(path, R_OK) == 0) {
+        return true;
+    }
+    (void)snprintf(why, KL_START_WHY_LEN,
+                   "the configuration %.700s cannot be read by the node's user, so kluisd will not "
+                   "start with it; change the file's owner or mode (chown, chmod)",
+                   path);
+    if (stat(path, &s) == 0 && S_ISREG(s.st_mode)) {
+        return false;
+    }
+    print_warning((void *)(uintptr_t)path, why);
+    return true;
+}
+
+static enum kl_status check(void *path, const struct kl_config *config, bool as_owner,
+                            char why[KL_START_WHY_LEN])
 {
     const struct kl_needed_seal needed = kl_needed_seal_read(config->data_dir);
     const enum kl_status st =
@@ -125,6 +221,12 @@ static enum kl_status check(void *path, const struct kl_config *config, char why
     }
     if (why[0] != '\0') {
         print_warning(path, why);
+    }
+    if (!check_audit(path, config, why) ||
+        (as_owner &&
+         (!may_use(config, "", why, KL_START_WHY_LEN) ||
+          !may_use(config, "/identity", why, KL_START_WHY_LEN) || !check_readable(path, why)))) {
+        return KL_IO;
     }
     if (kl_config_self(config)->witness) {
         return KL_OK;
@@ -152,27 +254,20 @@ int kl_start_check_main(const char *path, const struct kl_config *config)
      * judge it. The directory comes first here, so that an identity file of root is reported. */
     if (geteuid() == 0 &&
         ((stat(config->data_dir, &s) == 0 && s.st_uid != 0) ||
-         (find_owned(config->data_dir, owned, &s) && s.st_uid != 0)) &&
+         (find_owned(config, true, owned, &s) && s.st_uid != 0) ||
+         (find_owned(config, false, owned, &s) && s.st_uid != 0)) &&
         !become_owner(&s, user)) {
         print_warning(arg, "cannot become the owner of data_dir, so the files are checked as root");
         user[0] = '\0';
     }
     (void)kl_crypto_harden();
-    if (check(arg, config, why) != KL_OK) {
+    if (check(arg, config, user[0] != '\0', why) != KL_OK) {
         (void)fflush(stdout);
         (void)fprintf(stderr, "kluisd: %s\n", why);
         if (user[0] != '\0') {
-            (void)fprintf(stderr, "kluisd: the check ran as the user %s, who owns data_dir\n",
-                          user);
+            (void)fprintf(stderr, "kluisd: the check ran as the node's user, %s\n", user);
         }
         return KL_EXIT_CONFIG;
-    }
-    /* This is no error, because the file may be a draft that has yet to be installed. */
-    if (user[0] != '\0' && access(path, R_OK) != 0) {
-        (void)printf(
-            "%s: warning: the configuration %s cannot be read by %s, who owns data_dir, so "
-            "kluisd will not start as that user; change the file's owner (chown)\n",
-            path, path, user);
     }
     kl_node_warn(config, path, print_warning, arg);
     (void)printf("%s: ok\n", path);

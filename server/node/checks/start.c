@@ -64,6 +64,33 @@ static enum kl_status check_recoveries(const struct kl_config *c, const struct k
     return st == KL_OK ? kl_recoveries_check(&list, own, why, KL_START_WHY_LEN) : st;
 }
 
+static enum kl_status check_groups(const struct kl_config *c, const struct kl_datadir *data,
+                                   char why[KL_START_WHY_LEN])
+{
+    const enum kl_status st = kl_datadir_check(c->data_dir, data, why, KL_START_WHY_LEN);
+
+    if (st == KL_IO) {
+        const size_t n = strlen(why);
+
+        (void)snprintf(why + n, KL_START_WHY_LEN - n, "; %s", KL_START_OWNER_HINT);
+    }
+    return st;
+}
+
+bool kl_start_lacks_access(const struct kl_config *config, char why[KL_START_WHY_LEN])
+{
+    struct kl_datadir data = {.lock_fd = -1};
+    char found[KL_START_WHY_LEN] = "";
+
+    if (kl_datadir_peek(config->data_dir, config->cluster, kl_config_self(config)->id, &data, found,
+                        sizeof found) != KL_OK ||
+        check_groups(config, &data, found) != KL_IO) {
+        return false;
+    }
+    memcpy(why, found, sizeof found);
+    return true;
+}
+
 static enum kl_status check_data(const struct kl_config *c, bool demanded,
                                  char why[KL_START_WHY_LEN])
 {
@@ -73,7 +100,7 @@ static enum kl_status check_data(const struct kl_config *c, bool demanded,
         kl_datadir_peek(c->data_dir, c->cluster, kl_config_self(c)->id, &data, error, sizeof error);
 
     if (st == KL_OK) {
-        st = kl_datadir_check(c->data_dir, &data, why, KL_START_WHY_LEN);
+        st = check_groups(c, &data, why);
         st = st == KL_OK ? check_recoveries(c, &data, why) : st;
     } else if (demanded) {
         memcpy(why, error, sizeof error);

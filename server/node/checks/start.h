@@ -9,6 +9,9 @@
 
 enum { KL_START_WHY_LEN = 1024 };
 
+#define KL_START_OWNER_HINT                                                                        \
+    "if root has created files in data_dir, give them to the node's user (chown -R)"
+
 /* The flaws that are errors instead of warnings, because a running node is still free of them. */
 struct kl_start_demands {
     bool data;        /* The data directory is missing or unreadable. */
@@ -22,6 +25,9 @@ struct kl_start_demands {
 KL_MUST_USE enum kl_status kl_start_check_files(const struct kl_config *config,
                                                 struct kl_start_demands demands,
                                                 char why[KL_START_WHY_LEN]);
+
+/* Returns true, and only then writes `why`, if this user cannot use a file of the data directory. */
+bool kl_start_lacks_access(const struct kl_config *config, char why[KL_START_WHY_LEN]);
 
 /* Returns KL_CRYPTO if the needed seal is a file, and seal_file is not that seal. */
 KL_MUST_USE enum kl_status kl_start_check_seal_file(const struct kl_config *config,
@@ -62,7 +68,8 @@ bool kl_start_is_suspended(const struct kl_config *config, char why[KL_START_WHY
 
 /* Lets a process of root continue as the node's user, so that it leaves no files which that user
  * cannot open. That user owns the identity file, or else data_dir, or else its parent. Call it before
- * the first write and the first thread. Returns false with a message if the change is refused. */
+ * the first write and the first thread. Returns false with a message if the change is refused, or if
+ * that user cannot use data_dir. */
 KL_MUST_USE bool kl_start_as_owner(const struct kl_config *config, char *err, size_t err_len);
 
 /* Implements kluisd --check for the configuration that was read from `path`. Prints the result and

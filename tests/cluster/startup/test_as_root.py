@@ -6,10 +6,15 @@ import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from checked_nodes import AS_NODE, NOBODY, PIN, hand_over, write  # noqa: E402
+from checked_nodes import AS_NODE, NOBODY, PIN, edit, hand_over, write  # noqa: E402
 from three_nodes import PATIENCE_S, Cluster, run, until  # noqa: E402
 
 SKIPPED = 77
+IPC_LOCK = 1 << 14
+
+
+def capabilities(pid):
+    return int(Path(f"/proc/{pid}/status").read_text().split("CapPrm:")[1].split()[0], 16)
 
 
 class OneNode(Cluster):
@@ -30,23 +35,32 @@ class OneNode(Cluster):
         return done
 
     def serve(self, command, **user):
-        """Runs the node until the command has succeeded."""
+        """Runs the node until the command has succeeded, and returns its capabilities."""
         with open("n1.log", "a") as log:
             hand_over("n1.log")
             node = self.processes[1] = subprocess.Popen([self.kluisd_path, "--config", "n1.conf"],
                                                         stdin=subprocess.DEVNULL, stdout=log, stderr=log, **user)
         until(command, lambda: node.poll() is not None or self.succeeds(command), self.last_log_lines)
         assert node.poll() is None, self.last_log_lines()
+        kept = capabilities(node.pid)
         self.kill(1)
+        return kept
 
 
 def owners(folder="."):
     return {path.lstat().st_uid for path in Path(folder).rglob("*")}
 
 
+def refuses_a_folder_of_root(c):
+    os.mkdir("data-1", 0o700)
+    assert "chown" in c.daemon("--init", code=4).stderr
+    assert "chown" in c.daemon("--check", code=3).stderr
+    os.rmdir("data-1")
+
+
 def leaves_no_files_of_root(c):
     assert "running as the user nobody" in c.daemon("--init").stderr
-    c.serve("cluster backup --file backup")
+    assert c.serve("cluster backup --file backup") == capabilities("self") & IPC_LOCK
     hand_over("backup")
     assert owners() == {NOBODY}
     os.remove("data-1/lock")
@@ -59,6 +73,26 @@ def leaves_no_files_of_root(c):
     c.daemon("restore --from backup")
     assert owners() == {NOBODY}
     c.serve("vault list", **AS_NODE)
+
+
+def names_files_of_root(c):
+    for name in "n1.conf", "data-1/identity", "data-1/long-term-audit/records.log", "data-1/g0/log/metadata1":
+        os.chmod(name, 0o600)
+        os.chown(name, 0, 0)
+        assert name in c.daemon("--check", code=3).stderr
+        if "g0" in name:
+            assert "chown" in c.daemon("", code=4).stderr
+        hand_over(name)
+    plain = Path("n1.conf").read_text()
+    os.mkdir("logs")
+    os.chmod("logs", 0o755)
+    write("logs/audit.log", "")
+    write("n1.conf", plain.replace("[this]\n", "[this]\naudit_file = logs/audit.log\n"))
+    assert "cannot rotate audit_file" in c.daemon("--check").stdout
+    edit("n1.conf", "[this]\n", "[this]\naudit_format = azure\n")
+    assert "audit.log.chain" in c.daemon("--check", code=3).stderr
+    shutil.rmtree("logs")
+    write("n1.conf", plain)
 
 
 def checks_a_backup_of_root(c):
@@ -106,7 +140,9 @@ def main():
         sys.exit(SKIPPED)
     with OneNode(*sys.argv[1:]) as c:
         c.prepare()
+        refuses_a_folder_of_root(c)
         leaves_no_files_of_root(c)
+        names_files_of_root(c)
         checks_a_backup_of_root(c)
         makes_hsm_keys_for_the_node(c)
         refuses_if_it_must_stay_root(c)
