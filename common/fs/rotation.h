@@ -20,8 +20,9 @@ void kl_log_access_read(int fd, struct kl_log_access *out);
 
 /*
  * Opens a log like open() with O_CREAT. A file that this call creates gets the permissions in `old`,
- * or `mode` if they are not known. Sets *lost if the process may not pass them on; the file then
- * has the group or the ACL that its directory gives it.
+ * or else those of this user's newest rotated file, or else `mode`. Its owner can always read and
+ * write it. Sets *lost if the process may not pass them on; the file then has the group or the ACL
+ * that its directory gives it.
  */
 int kl_log_file_open(const char *path, int flags, mode_t mode, const struct kl_log_access *old,
                      bool *lost);
@@ -33,9 +34,11 @@ int kl_log_file_open(const char *path, int flags, mode_t mode, const struct kl_l
 /* Returns true for the end of a rotated file's name, such as ".1", ".2.gz" or "-20260302". */
 bool kl_is_rotation_suffix(const char *suffix);
 
-/* Calls `visit` with the suffix of each rotated file that is next to the log at `path`. Returns
- * false and sets errno if the directory cannot be listed. */
-bool kl_rotated_each(const char *path, void (*visit)(void *arg, const char *suffix), void *arg);
+/* Calls `visit` with the path and the suffix of each rotated file that is next to the log at `path`.
+ * The suffix is NULL for a name that may also be another log's, such as audit.1.log or audit.log2
+ * beside audit.log. Returns false and sets errno if the directory cannot be listed. */
+bool kl_rotated_each(const char *path,
+                     void (*visit)(void *arg, const char *file, const char *suffix), void *arg);
 
 /* Returns true if the open file starts like the output of gzip, xz, zstd or a similar program. */
 bool kl_fd_is_compressed(int fd);

@@ -831,7 +831,7 @@ static bool write_summaries(struct kl_audit *a, struct kl_audit_search *s)
         return false;
     }
     write_refused(a, s->query->vault[0] == '\0');
-    check_space(a, 0);
+    write_all(a, NULL, 0, 0); /* This notices a truncated file, and a full disk. */
     since_ms = unwritten_since_ms(a);
     kl_writer_leave(&a->writer);
     if (!atomic_load(&a->summarizes_reads)) {

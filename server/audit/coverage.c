@@ -8,8 +8,6 @@
 #include "server/runtime/clock.h"
 
 #include <fcntl.h>
-#include <limits.h>
-#include <stdio.h>
 #include <unistd.h>
 
 #define MAGIC UINT64_C(0x6b6c756973616331)
@@ -196,17 +194,16 @@ struct listing {
 
 /* Reports a rotated file that the search does not read, because another program has compressed or
  * renamed it. The time of its last write places it among the readable files. */
-static void report_unread(void *arg, const char *suffix)
+static void report_unread(void *arg, const char *path, const char *suffix)
 {
     const struct listing *l = arg;
     const struct kl_trail_file *list = l->files->list;
-    char path[PATH_MAX];
     uint64_t age, changed_ms;
     struct stat s;
     size_t i = 0;
 
-    (void)snprintf(path, sizeof path, "%s%s", l->trail->path, suffix);
-    if ((suffix[0] == '.' && kl_number_parse(suffix + 1, 1, l->trail->files_max, &age) == KL_OK) ||
+    if (suffix == NULL ||
+        (suffix[0] == '.' && kl_number_parse(suffix + 1, 1, l->trail->files_max, &age) == KL_OK) ||
         stat(path, &s) != 0 || s.st_size == 0) {
         return;
     }

@@ -6,10 +6,12 @@
 
 #include "common/alloc.h"
 #include "common/names.h"
+#include "server/audit/line.h"
 #include "server/runtime/clock.h"
 
 #include <errno.h>
 #include <fcntl.h>
+#include <libgen.h>
 #include <limits.h>
 #include <stdio.h>
 #include <string.h>
@@ -29,12 +31,13 @@ enum {
 
 /* ---- the chain's files ---- */
 
-static const char chain_missing[] =
-    "the file is missing, so the audit log's hash chain cannot continue; move the audit log and "
-    "its .key file away to start a new chain";
-static const char chain_damaged[] =
-    "the file is damaged, so the audit log's hash chain cannot continue; move it, the audit log "
-    "and its .key file away to start a new chain";
+#define CHAIN_ADVICE                                                                               \
+    "so the audit log's hash chain cannot continue; if logrotate has rotated this file, put back " \
+    "its newest copy that is not empty, or else move "
+static const char chain_missing[] = "the file is missing, " CHAIN_ADVICE
+                                    "the audit log and its .key file away to start a new chain";
+static const char chain_damaged[] = "the file is damaged, " CHAIN_ADVICE
+                                    "it, the audit log and its .key file away to start a new chain";
 
 static enum kl_status failed(enum kl_status st, char *err, size_t err_len, const char *path,
                              const char *suffix, const char *why)
@@ -126,9 +129,29 @@ static enum kl_status begin_files(struct kl_audit_file *f)
     return save_firsts(f);
 }
 
+/* Returns the number of the last record in the rotated file that the next rotation deletes, or 0. */
+static uint64_t last_to_drop(const struct kl_audit_file *f)
+{
+    char suffix[16], last[LAST_LEN_MAX];
+    struct kl_trail old = {};
+    struct stat s;
+    size_t n;
+
+    (void)snprintf(suffix, sizeof suffix, ".%u", f->trail.files_max);
+    old.fd = open_beside(f->trail.path, suffix, O_RDONLY | O_NONBLOCK);
+    if (old.fd < 0) {
+        return 0;
+    }
+    old.size = fstat(old.fd, &s) == 0 ? (size_t)s.st_size : 0;
+    n = kl_trail_last(&old, last, sizeof last);
+    (void)close(old.fd);
+    return kl_chain_number(kl_bytes_of(last, n));
+}
+
 static void rotate(struct kl_audit_file *f)
 {
     const unsigned kept = f->trail.files_max;
+    const uint64_t dropped = f->chained && kept != 0 ? last_to_drop(f) : 0;
 
     if (!kl_trail_rotate(&f->trail) || !f->chained) {
         return;
@@ -136,6 +159,11 @@ static void rotate(struct kl_audit_file *f)
     memmove(f->firsts + 1, f->firsts, kept * sizeof f->firsts[0]);
     memset(f->firsts + 1 + kept, 0, (KL_AUDIT_FILES_MAX - kept) * sizeof f->firsts[0]);
     f->firsts[0] = f->chain.next;
+    /* After another program's rotations, the deleted file is not the one that `firsts` expects. A
+     * number beyond the chain's own belongs to an earlier chain. */
+    for (unsigned i = 1; dropped < f->chain.next && i <= kept && f->firsts[i] != 0; i++) {
+        f->firsts[i] = f->firsts[i] > dropped ? f->firsts[i] : dropped + 1;
+    }
     /* After a failure the next rotation saves them; until then verification reports a missing
      * start. */
     (void)save_firsts(f);
@@ -245,6 +273,7 @@ enum kl_status kl_audit_check_chain(const char *path, char *err, size_t err_len)
 {
     struct kl_audit_file f = {.chain_fd = open_beside(path, ".chain", O_RDWR)};
     uint8_t key[KL_CHAIN_KEY_LEN];
+    char folder[PATH_MAX];
     enum kl_status st;
     struct stat s;
 
@@ -256,6 +285,11 @@ enum kl_status kl_audit_check_chain(const char *path, char *err, size_t err_len)
     }
     if (errno != ENOENT) {
         return failed(KL_IO, err, err_len, path, ".chain", strerrordesc_np(errno));
+    }
+    (void)snprintf(folder, sizeof folder, "%s", path);
+    if (access(dirname(folder), W_OK) != 0) {
+        return failed(KL_IO, err, err_len, path, ".chain",
+                      "the file cannot be created; let the node's user write to its directory");
     }
     st = read_key(path, key);
     kl_wipe(key, sizeof key);
@@ -325,6 +359,26 @@ static bool write_sealed(struct kl_audit_file *f, const char *lines, size_t n)
     return ok;
 }
 
+static bool write_lines(struct kl_audit_file *f, const char *lines, size_t n)
+{
+    return f->chained ? write_sealed(f, lines, n) : kl_trail_write(&f->trail, lines, n);
+}
+
+/* Writes a line that makes searches report the records which another program has destroyed. Their
+ * number is unknown, so it counts one, as after a crash. */
+static void report_destroyed(struct kl_audit_file *f)
+{
+    kl_audit_line line;
+
+    if (f->trail.destroyed_ms != 0 &&
+        write_lines(f, line,
+                    kl_line_lost(f->chained ? KL_AUDIT_AZURE : KL_AUDIT_KLUIS,
+                                 kl_clock_wall_ms(&kl_real_clock), 1,
+                                 f->trail.destroyed_ms - KL_AUDIT_DISORDER_MS, line))) {
+        f->trail.destroyed_ms = 0;
+    }
+}
+
 static bool fits(const struct kl_audit_file *f, size_t n, size_t records)
 {
     return f->trail.size + n + (f->chained ? records * KL_CHAIN_TAIL_MAX : 0) <= f->trail.file_max;
@@ -349,13 +403,14 @@ size_t kl_audit_file_write(struct kl_audit_file *f, const char *lines, size_t n,
                 rotate(f);
             }
         }
-        if (!(f->chained ? write_sealed(f, lines, part) : kl_trail_write(&f->trail, lines, part))) {
+        if (!write_lines(f, lines, part)) {
             break;
         }
         lines += part;
         n -= part;
         records -= part_records;
     }
+    report_destroyed(f);
     return records;
 }
 

@@ -29,6 +29,7 @@
 enum {
     INODE_BITS = 16, /* A file's id is the time of its first line, followed by these bits. */
     HEAD_LEN = sizeof LINE_START - 1 + KL_AUDIT_TIME_LEN, /* A line up to the end of its time. */
+    FIRST_LEN = 1024,      /* This much of a file's first line tells it from the other files. */
     PIECE_MAX = 128 << 10, /* Bytes in one read, which stay in the processor's cache. */
     BLOCK_LEN = 8 << 10,   /* Bytes that are skipped together if they lack a word of the filter. */
     VALUE_SIZE = 520,
@@ -608,7 +609,7 @@ uint64_t kl_trail_last_ms(const struct kl_trail *t)
  * protected, compressed or not a regular file; pipes and devices are never opened. */
 static enum kl_status open_file(const char *path, unsigned age, struct kl_trail_file *out, int *fd)
 {
-    char name[PATH_MAX + 16], head[HEAD_LEN + 1] = "";
+    char name[PATH_MAX + 16], head[FIRST_LEN + 1] = "";
     struct stat s;
 
     (void)snprintf(name, sizeof name, age == 0 ? "%s" : "%s.%u", path, age);
@@ -619,7 +620,7 @@ static enum kl_status open_file(const char *path, unsigned age, struct kl_trail_
     if (*fd < 0) {
         return errno == ENOENT || errno == EACCES ? KL_NOT_FOUND : KL_IO;
     }
-    if (fstat(*fd, &s) != 0 || pread(*fd, head, HEAD_LEN, 0) < 0) {
+    if (fstat(*fd, &s) != 0 || pread(*fd, head, FIRST_LEN, 0) < 0) {
         (void)close(*fd);
         return KL_IO;
     }
@@ -629,6 +630,7 @@ static enum kl_status open_file(const char *path, unsigned age, struct kl_trail_
     }
     out->age = age;
     out->first_ms = time_of(head, HEAD_LEN);
+    out->first_hash = kl_hash(KL_HASH_START, head, strcspn(head, "\n"));
     out->earlier_ids[0] = s.st_ino;
     out->earlier_ids[1] = s.st_ino ^ (uint64_t)kl_hash(KL_HASH_START, head, HEAD_LEN) << 32;
     /* The inode alone is not enough, because a new file often gets that of a deleted one. */
@@ -637,6 +639,14 @@ static enum kl_status open_file(const char *path, unsigned age, struct kl_trail_
     out->changed_ms = (uint64_t)s.st_mtim.tv_sec * 1000 + (uint64_t)s.st_mtim.tv_nsec / 1000000;
     out->first_ms = out->first_ms == 0 ? out->changed_ms : out->first_ms;
     return KL_OK;
+}
+
+/* A file appears twice if another program has just rotated it, or has copied it without emptying it. */
+static bool is_part_of(const struct kl_trail_file *file, const struct kl_trail_file *newer)
+{
+    return file->end.file == newer->end.file ||
+           (file->first_ms == newer->first_ms && file->first_hash == newer->first_hash &&
+            file->end.end <= newer->end.end);
 }
 
 enum kl_status kl_trail_list(struct kl_trail *t, struct kl_trail_files *out)
@@ -662,8 +672,7 @@ enum kl_status kl_trail_list(struct kl_trail *t, struct kl_trail_files *out)
                 return st;
             }
             (void)close(fd);
-            /* A file appears twice if another program has just rotated it. */
-            if (file->end.end >= HEAD_LEN && (out->n == 0 || file[-1].end.file != file->end.file)) {
+            if (file->end.end >= HEAD_LEN && (out->n == 0 || !is_part_of(file, file - 1))) {
                 file->after_hole = hole;
                 hole = false;
                 out->n++;

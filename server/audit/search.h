@@ -12,6 +12,7 @@ struct kl_trail_files {
         uint64_t earlier_ids[2]; /* These identify the file in page tokens of earlier releases. */
         uint64_t first_ms;   /* The time of the first record, or changed_ms if that is damaged. */
         uint64_t changed_ms; /* The time of the last write. */
+        uint32_t first_hash; /* The hash of the first line, which a copy of the file shares. */
         unsigned age;        /* The N of PATH.N, or 0 for PATH. */
         bool after_hole;     /* A rotated file between this one and the next newer one is gone. */
     } list[KL_AUDIT_FILES_MAX + 1];

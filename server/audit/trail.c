@@ -14,7 +14,10 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-enum { NUMBER_LEN = 8 }; /* Room for the suffix of a rotated file, such as ".12". */
+enum {
+    NUMBER_LEN = 8,  /* Room for the suffix of a rotated file, such as ".12". */
+    RETRY_PART = 16, /* A failed rotation is repeated after this part of file_max. */
+};
 
 /* ---- opening ---- */
 
@@ -149,6 +152,23 @@ static void failed(struct kl_trail *t, const char *what, int number, const char 
     }
 }
 
+/* Compares the bytes that another program has removed from the file with PATH.1, where logrotate's
+ * copytruncate puts them. Without that file, the coverage reports the whole period as missing. */
+static void note_truncation(struct kl_trail *t, size_t removed)
+{
+    char copy[PATH_MAX];
+    struct stat s;
+
+    (void)snprintf(copy, sizeof copy, "%s.1", t->path);
+    if (t->destroyed_ms == 0 && stat(copy, &s) == 0 && (size_t)s.st_size < removed) {
+        t->destroyed_ms = (uint64_t)s.st_mtim.tv_sec * 1000;
+    }
+    kl_log(KL_LOG_WARN, "audit",
+           "another program has truncated the audit file, which can destroy records file=%s "
+           "hint=\"rotate it by renaming, without logrotate's copytruncate\"",
+           t->path);
+}
+
 /* If the path cannot be reopened, writing continues in the renamed file. A deleted file is closed
  * instead, because lines written to it would vanish. */
 bool kl_trail_look_after(struct kl_trail *t)
@@ -157,7 +177,10 @@ bool kl_trail_look_after(struct kl_trail *t)
     int number;
 
     if (in_place(t, &own)) {
-        t->size = (size_t)own.st_size; /* Another program may have truncated the file. */
+        if ((size_t)own.st_size < t->size) {
+            note_truncation(t, t->size - (size_t)own.st_size);
+        }
+        t->size = (size_t)own.st_size;
         return true;
     }
     if (open_file(t)) {
@@ -257,32 +280,58 @@ size_t kl_trail_last(const struct kl_trail *t, char *out, size_t room)
     return n - at;
 }
 
-/* Files numbered above files_max are left alone, because they come from an earlier setting or an
- * operator keeps them there. */
-bool kl_trail_rotate(struct kl_trail *t)
+/* Renames the files, and returns 0 or the errno for PATH. Files numbered above files_max are left
+ * alone, because they come from an earlier setting or an operator keeps them there. */
+static int rename_files(const struct kl_trail *t)
 {
     char from[PATH_MAX];
     char to[PATH_MAX];
+    bool shifted;
+
+    (void)snprintf(to, sizeof to, "%s.1", t->path);
+    /* If a failed attempt has made room, this one must not delete another old file. */
+    shifted = t->stuck_size != 0 && access(to, F_OK) != 0;
+    for (unsigned i = t->files_max; !shifted && i >= 2; i--) {
+        (void)snprintf(to, sizeof to, "%s.%u", t->path, i);
+        (void)snprintf(from, sizeof from, "%s.%u", t->path, i - 1);
+        (void)rename(from, to); /* Missing files are skipped. */
+    }
+    (void)snprintf(to, sizeof to, "%s.1", t->path);
+    return (t->files_max == 0 ? unlink(t->path) : rename(t->path, to)) == 0 ? 0 : errno;
+}
+
+static bool may_rotate(const struct kl_trail *t)
+{
     struct stat own;
 
-    if (!in_place(t, &own)) {
-        /* Rotating without the current file would delete another old file at each attempt. */
+    /* Rotating without the current file would delete another old file at each attempt. */
+    return (t->stuck_size == 0 || t->size < t->stuck_size ||
+            t->size - t->stuck_size > t->file_max / RETRY_PART) &&
+           in_place(t, &own);
+}
+
+bool kl_trail_rotate(struct kl_trail *t)
+{
+    const size_t size = t->size;
+    int number;
+
+    if (!may_rotate(t)) {
         return false;
     }
     leave_file(t);
     (void)pthread_mutex_lock(&t->renaming);
     t->rotations++;
-    for (unsigned i = t->files_max; i >= 1; i--) {
-        (void)snprintf(to, sizeof to, "%s.%u", t->path, i);
-        (void)snprintf(from, sizeof from, i == 1 ? "%s" : "%s.%u", t->path, i - 1);
-        (void)rename(from, to); /* Missing files are skipped. */
-    }
-    if (t->files_max == 0) {
-        (void)unlink(t->path);
-    }
+    number = rename_files(t);
     (void)pthread_mutex_unlock(&t->renaming);
     (void)open_file(t); /* If this fails, the next write retries and logs the error. */
-    return true;
+    if (number != 0 && t->stuck_size == 0) {
+        kl_log(KL_LOG_ERROR, "audit",
+               "cannot rotate the audit file, so it grows beyond its limit file=%s why=\"%s\" "
+               "hint=\"let the node's user write to its directory\"",
+               t->path, strerrordesc_np(number));
+    }
+    t->stuck_size = number == 0 ? 0 : size;
+    return number == 0;
 }
 
 void kl_trail_close(struct kl_trail *t)

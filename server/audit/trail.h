@@ -32,6 +32,10 @@ struct kl_trail {
     bool began_file;             /* Set by a write to an empty file. The owner clears it. */
     uint64_t freed;              /* The reserve of the previous file, until the next one is open. */
     struct kl_log_access access; /* The permissions of the previous file, for the next one. */
+    /* If not 0, another program has copied and emptied the file, and the lines that were written
+     * after this time are in neither. The owner clears it. */
+    uint64_t destroyed_ms;
+    size_t stuck_size; /* The size at which the last rotation failed, or 0. */
     /* Other threads may use the path, files_max and the next two members. */
     pthread_mutex_t renaming; /* Is held while a rotation renames the files. */
     atomic_uint rotations;    /* The number of rotations that have started. */
@@ -57,7 +61,8 @@ uint64_t kl_trail_reserved(const struct kl_trail *t);
  * is no line. */
 size_t kl_trail_last(const struct kl_trail *t, char *out, size_t room);
 /* Renames PATH to PATH.1, PATH.1 to PATH.2 and so on, and drops the oldest file. It does nothing
- * and returns false if PATH is not the open file. */
+ * and returns false if PATH is not the open file. It also returns false, and logs the first failure,
+ * if PATH cannot be renamed. */
 bool kl_trail_rotate(struct kl_trail *t);
 /* Syncs and closes the file and frees the path. It accepts a struct that is zeroed except that fd
  * is -1. */

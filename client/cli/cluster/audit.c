@@ -6,7 +6,8 @@
  * Files are ordered by their record numbers, not by name. The expected range of records comes from
  * PATH.chain, which the node writes, or from --first and --last when only copies of the log exist.
  * A compressed file is not read. It may fill one gap between the others, which is then reported as
- * not verified instead of as removed.
+ * not verified instead of as removed. Files that start with the same record are copies, and each of
+ * them is verified.
  */
 #include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
@@ -31,6 +32,9 @@ enum {
     PARTS_MAX = 10000,
 };
 
+/* How the command came to a file. A guessed name may belong to another log. */
+enum origin { NAMED, FOUND, GUESSED };
+
 struct part {
     const char *path;
     FILE *file;
@@ -48,6 +52,7 @@ struct check {
     uint8_t key[KL_CHAIN_KEY_LEN];
     struct kl_chain chain; /* positioned at the next expected record */
     uint64_t first, last;  /* the range of records that must be present */
+    uint64_t end;          /* the record after those that check_all() has verified */
     uint64_t kept; /* the oldest record that the node retains; it dropped earlier ones itself */
     struct part *parts[PARTS_MAX];
     size_t parts_n;
@@ -143,9 +148,10 @@ static int explain(const struct check *c, const struct part *p)
                : wrong(c, p, "this is not record %llu: the line was changed or inserted", next);
 }
 
-static int check_part(struct check *c, struct part *p)
+/* Verifies a file whose first line must be record `first`. */
+static int check_part(struct check *c, struct part *p, uint64_t first)
 {
-    enum kl_status st = KL_OK;
+    enum kl_status st = go_to(c, &c->chain, first) == KL_OK ? KL_OK : KL_CRYPTO;
 
     rewind_part(p);
     while (st == KL_OK && next_line(p)) {
@@ -193,20 +199,17 @@ static int check_all(struct check *c)
     }
     for (size_t i = 0; code == KL_CLI_OK && i < c->parts_n; i++) {
         struct part *p = c->parts[i];
+        const bool starts_again =
+            i == 0 || p->first == c->parts[i - 1]->first || may_be_compressed(c, c->end, p->first);
 
-        if ((i == 0 || may_be_compressed(c, c->chain.next, p->first)) &&
-            go_to(c, &c->chain, p->first) != KL_OK) {
-            return kl_cli_complain(c->cli, KL_CLI_INTERNAL,
-                                   "OpenSSL failed to compute the HMAC of an audit record");
-        }
-        code = check_part(c, p);
+        code = check_part(c, p, starts_again ? p->first : c->end);
+        c->end = c->chain.next > c->end ? c->chain.next : c->end;
     }
-    if (code == KL_CLI_OK && c->chain.next <= c->last &&
-        !may_be_compressed(c, c->chain.next, c->last + 1)) {
+    if (code == KL_CLI_OK && c->end <= c->last && !may_be_compressed(c, c->end, c->last + 1)) {
         return wrong(
             c, c->parts[c->parts_n - 1],
             "the audit log ends with record %llu, but must continue to %llu: the end was cut off%s",
-            (unsigned long long)c->chain.next - 1, (unsigned long long)c->last, other_files);
+            (unsigned long long)c->end - 1, (unsigned long long)c->last, other_files);
     }
     return code;
 }
@@ -234,13 +237,17 @@ static void find_first(const struct check *c, struct part *p)
 
 /* Reports a file that cannot be verified. With --first, the user asks for a range of records, so a
  * file that was not named matters only if records are missing. */
-static void leave_out(struct check *c, const struct part *p, bool looked_for)
+static void leave_out(struct check *c, const struct part *p, enum origin origin)
 {
+    const bool looked_for = origin != NAMED;
     const bool compressed = kl_fd_is_compressed(fileno(p->file));
     const char *why = compressed ? "it is compressed; copy the log, and decompress this file there"
                                  : "no record in it was made with this key; files written with "
                                    "audit_format = kluis cannot be verified";
 
+    if (origin == GUESSED && !compressed) {
+        return;
+    }
     c->compressed += compressed;
     if (looked_for && c->cli->args.given[KL_OPT_FIRST]) {
         kl_cli_warn(c->cli, "%s: left out, because %s\n", p->path, why);
@@ -263,27 +270,58 @@ static bool is_open(const struct check *c, const struct part *p)
     return false;
 }
 
-/* Returns true if the file has records to verify. Reports any other file that is not empty. */
-static bool is_usable(struct check *c, struct part *p, bool looked_for)
+/* Handles a file that another program has kept, although the node has dropped later records. Its
+ * lines can be verified, but nothing shows whether it is complete. */
+static int check_older(struct check *c, struct part *p)
 {
-    find_first(c, p);
-    if (p->first == 0 && p->line != 0) {
-        leave_out(c, p, looked_for);
-    } else if (p->first != 0 && looked_for && p->first < c->kept && c->first >= c->kept) {
-        kl_cli_warn(c->cli,
-                    "%s: left out, because the node's log now begins with record %llu; to verify "
-                    "this older file, name it and give --first and --last\n",
+    int code = KL_CLI_OK;
+
+    if (c->cli->args.given[KL_OPT_FIRST]) {
+        kl_cli_warn(c->cli, "%s: left out, because the node's log now begins with record %llu\n",
                     p->path, (unsigned long long)c->kept);
-        return false;
+    } else if ((code = check_part(c, p, p->first)) == KL_CLI_OK) {
+        kl_cli_fall_short(c->cli,
+                          "%s: its records are unchanged, but others may be missing, because the "
+                          "node's log now begins with record %llu; give that number as --first to "
+                          "leave this file out",
+                          p->path, (unsigned long long)c->kept);
     }
-    return p->first != 0;
+    return code;
 }
 
-/* Opens a log file and inserts it in record order. */
-static int add_part(struct check *c, const char *path, bool looked_for)
+/* Inserts an open file in record order, and returns true. Otherwise reports the file unless it is
+ * empty, and stores any failure in *code. */
+static bool take_part(struct check *c, struct part *p, enum origin origin, int *code)
 {
-    struct part *p;
     size_t i;
+
+    find_first(c, p);
+    if (ferror(p->file)) {
+        *code = kl_cli_complain(c->cli, KL_CLI_LOCAL_IO, "cannot read %s: %s", p->path,
+                                strerror(errno));
+        return false;
+    }
+    if (p->first == 0) {
+        if (p->line != 0) {
+            leave_out(c, p, origin);
+        }
+        return false;
+    }
+    if (origin != NAMED && p->first < c->kept && c->first >= c->kept) {
+        *code = check_older(c, p);
+        return false;
+    }
+    for (i = c->parts_n++; i > 0 && c->parts[i - 1]->first > p->first; i--) {
+        c->parts[i] = c->parts[i - 1];
+    }
+    c->parts[i] = p;
+    return true;
+}
+
+static int add_part(struct check *c, const char *path, enum origin origin)
+{
+    int code = KL_CLI_OK;
+    struct part *p;
 
     if (c->parts_n == PARTS_MAX) {
         return kl_cli_complain(c->cli, KL_CLI_USAGE,
@@ -294,26 +332,16 @@ static int add_part(struct check *c, const char *path, bool looked_for)
     p = kl_cli_alloc(c->cli, sizeof *p);
     *p = (struct part){.path = path, .file = fopen(path, "re")};
     if (p->file == NULL) {
-        return looked_for && errno == ENOENT
+        return origin == GUESSED || (origin == FOUND && errno == ENOENT)
                    ? KL_CLI_OK
                    : kl_cli_complain(c->cli, KL_CLI_LOCAL_IO, "cannot read %s: %s", path,
                                      strerror(errno));
     }
     if ((fstat(fileno(p->file), &p->status) == 0 && is_open(c, p)) ||
-        !is_usable(c, p, looked_for)) {
-        const int code = ferror(p->file)
-                             ? kl_cli_complain(c->cli, KL_CLI_LOCAL_IO, "cannot read %s: %s", path,
-                                               strerror(errno))
-                             : KL_CLI_OK;
-
+        !take_part(c, p, origin, &code)) {
         (void)fclose(p->file);
-        return code;
     }
-    for (i = c->parts_n++; i > 0 && c->parts[i - 1]->first > p->first; i--) {
-        c->parts[i] = c->parts[i - 1];
-    }
-    c->parts[i] = p;
-    return KL_CLI_OK;
+    return code;
 }
 
 static bool ends_with(const char *text, const char *end)
@@ -332,25 +360,28 @@ static const char *beside(const struct check *c, const char *suffix)
     return path;
 }
 
-static void add_rotated(void *check, const char *suffix)
+static void add_rotated(void *check, const char *file, const char *suffix)
 {
     struct check *c = check;
 
-    c->code = c->code == KL_CLI_OK ? add_part(c, beside(c, suffix), true) : c->code;
+    if (c->code == KL_CLI_OK) {
+        c->code = add_part(c, kl_cli_format(c->cli, "%s", file), suffix == NULL ? GUESSED : FOUND);
+    }
 }
 
 /* Opens the log files. The current file is opened first, so that a rotation in the meantime cannot
- * hide records. */
+ * hide records. After a rotation, it may be missing until the node's next record. */
 static int open_parts(struct check *c)
 {
     const struct kl_cli_args *args = &c->cli->args;
+    const bool missing = c->all && access(c->path, F_OK) != 0 && errno == ENOENT;
     int code = KL_CLI_OK;
 
-    for (size_t i = 0; code == KL_CLI_OK && i < args->files_n; i++) {
+    for (size_t i = 0; code == KL_CLI_OK && !missing && i < args->files_n; i++) {
         if (!ends_with(args->files[i], ".key") && !ends_with(args->files[i], ".chain")) {
             /* The .key and .chain files are skipped, because the pattern audit.log* matches them
              * too. */
-            code = add_part(c, args->files[i], false);
+            code = add_part(c, args->files[i], NAMED);
         }
     }
     if (code == KL_CLI_OK && c->all) {
@@ -363,22 +394,31 @@ static int open_parts(struct check *c)
     if (code != KL_CLI_OK || c->parts_n != 0) {
         return code;
     }
-    return c->compressed != 0
-               ? kl_cli_complain(c->cli, KL_CLI_PARTIAL,
-                                 "%s: nothing was verified, because only compressed files remain",
-                                 c->path)
-               : kl_cli_complain(c->cli, KL_CLI_BAD_INPUT,
-                                 "%s: there is no record that was made with this key", c->path);
+    if (c->compressed != 0) {
+        return kl_cli_complain(c->cli, KL_CLI_PARTIAL,
+                               "%s: nothing was verified, because only compressed files remain",
+                               c->path);
+    }
+    if (missing) {
+        return kl_cli_complain(c->cli, KL_CLI_LOCAL_IO, "cannot read %s: %s%s", c->path,
+                               strerror(ENOENT), other_files);
+    }
+    /* Only PATH.chain, which this key confirms, can show that the log has never had a record. */
+    if (c->kept != 0 && c->chain.next == 1 && c->last == 0) {
+        return KL_CLI_OK;
+    }
+    return kl_cli_complain(c->cli, KL_CLI_BAD_INPUT, "%s: there is no record%s", c->path,
+                           c->kept != 0 ? kl_cli_format(c->cli, " of the log in it%s", other_files)
+                                        : " that was made with this key");
 }
 
 /* ---------------------------------------------------------------- key and expected records */
 
-/* Derives the base path from the first argument: "audit.log" for audit.log.3, audit.log.key or
+/* Derives the base path from an argument: "audit.log" for audit.log.3, audit.log.key or
  * audit.log.chain. A name such as audit.log-20260302 could also be that of a current file, so it
- * is shortened only if a .chain file confirms the result. */
-static void find_path(struct check *c)
+ * is shortened only if a .chain file confirms the result. Returns true if there is such a file. */
+static bool derive_path(struct check *c, const char *path)
 {
-    const char *path = c->cli->args.files[0];
     size_t n = strlen(path);
 
     while (n > 1 && path[n - 1] >= '0' && path[n - 1] <= '9') {
@@ -395,6 +435,20 @@ static void find_path(struct check *c)
     }
     c->path = kl_cli_copy_text(c->cli, path, n);
     c->all = c->cli->args.files_n == 1 && path[n] == '\0';
+    return access(beside(c, ".chain"), F_OK) == 0;
+}
+
+/* Takes the base path of the first argument that has a .chain file, or else of the first one. */
+static void find_path(struct check *c)
+{
+    const struct kl_cli_args *args = &c->cli->args;
+
+    for (size_t i = 0; i < args->files_n; i++) {
+        if (derive_path(c, args->files[i])) {
+            return;
+        }
+    }
+    (void)derive_path(c, args->files[0]);
 }
 
 static int read_key(struct check *c)
@@ -480,8 +534,8 @@ static int print_result(const struct check *c)
     json_t *out = kl_cli_must(json_object());
 
     kl_cli_put(out, "result", kl_cli_text(c->cli->shortfall == KL_CLI_OK ? "whole" : "partial"));
-    kl_cli_put(out, "firstRecord", kl_cli_integer(c->parts[0]->first));
-    kl_cli_put(out, "lastRecord", kl_cli_integer(c->chain.next - 1));
+    kl_cli_put(out, "firstRecord", kl_cli_integer(c->parts_n == 0 ? 1 : c->parts[0]->first));
+    kl_cli_put(out, "lastRecord", kl_cli_integer(c->end - 1));
     kl_cli_put(out, "files", kl_cli_integer(c->parts_n));
     return kl_cli_print(c->cli, out, KL_CLI_COLUMNS(columns));
 }
@@ -491,12 +545,12 @@ int kl_cli_audit_verify(struct kl_cli *cli)
     struct check *c = kl_cli_alloc(cli, sizeof *c);
     int code;
 
-    *c = (struct check){.cli = cli};
+    *c = (struct check){.cli = cli, .end = 1};
     find_path(c);
     code = read_key(c);
     code = code == KL_CLI_OK ? find_ends(c) : code;
     code = code == KL_CLI_OK ? open_parts(c) : code;
-    code = code == KL_CLI_OK ? check_all(c) : code;
+    code = code == KL_CLI_OK && c->parts_n != 0 ? check_all(c) : code;
     code = code == KL_CLI_OK ? print_result(c) : code;
     for (size_t i = 0; i < c->parts_n; i++) {
         (void)fclose(c->parts[i]->file);

@@ -89,6 +89,57 @@ TEST(permissions, audit_log)
     check_like_old(path);
 }
 
+/* A file that was rotated while the node was stopped counts too, even if it is read-only now. */
+TEST(permissions, rotated_before_the_start)
+{
+    char path[TRAIL_PATH_LEN];
+    struct kl_audit_options o;
+    struct stat s;
+
+    trail_path(path);
+    o = trail_options(path);
+    trail_run(&o, 1);
+    trail_shell(path, "mv $log $log.1; chmod 440 $log.1; touch -d yesterday $log.2");
+    trail_run(&o, 1);
+    CHECK_EQ(stat(path, &s), 0);
+    CHECK_EQ(s.st_mode & 0777, 0640);
+}
+
+/* An inherited ACL with another number of entries does not pass for one that cannot be copied. */
+TEST(permissions, other_inherited_acl)
+{
+    const struct kl_log_access old = {
+        .known = true, .mode = 0640, .group = getegid(), .acl_len = 52, .acl = "invalid"};
+    char path[TRAIL_PATH_LEN + 8];
+    bool lost = false;
+
+    path_with_default(path, SHIPPER);
+    CHECK_EQ(close(kl_log_file_open(path, O_WRONLY | O_CLOEXEC, 0600, &old, &lost)), 0);
+    CHECK(lost);
+}
+
+/* A file that cannot be renamed keeps its records, and is rotated once that works again. */
+TEST(permissions, cannot_rotate)
+{
+    char path[TRAIL_PATH_LEN];
+    struct kl_audit_options o;
+    struct kl_audit *audit;
+    char said[512];
+
+    trail_path(path);
+    o = trail_options(path);
+    o.files_max = 1;
+    o.file_max = 4000;
+    trail_shell(path, "mkdir $log.1");
+    audit = trail_open(&o);
+    trail_write(audit, 20);
+    trail_shell(path, "rmdir $log.1");
+    trail_write(audit, 3);
+    kl_audit_free(audit);
+    CHECK_EQ(trail_verify(path, said, sizeof said), 0);
+    CHECK_STR(said, "whole\t1\t23\t2\n");
+}
+
 static void open_log(enum kl_log_to to, const char *path)
 {
     struct kl_log_sink *sink = NULL;

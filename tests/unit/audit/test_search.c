@@ -270,6 +270,36 @@ TEST(search, unread_files)
     }
 }
 
+/* Records that are written between a copy and the truncation of the file are a gap, also after a
+ * restart. A copy alone repeats no record. */
+TEST(search, copied_and_truncated)
+{
+    for (unsigned destroyed = 0; destroyed <= 1; destroyed++) {
+        char path[TRAIL_PATH_LEN];
+        struct kl_audit_options o;
+        struct kl_audit *audit;
+        struct result r;
+
+        trail_path(path);
+        o = trail_options(path);
+        audit = trail_open(&o);
+        put_some(audit, 1, 2);
+        trail_shell(path, "cp $log $log.1");
+        date_file(path, ".1", 2);
+        put_some(audit, 3, 2 + destroyed);
+        begin(&r, NULL);
+        CHECK_EQ(finish(audit, &r), 0);
+        CHECK_EQ(r.found, 2 + destroyed);
+        CHECK_EQ(truncate(path, 0), 0);
+        CHECK_EQ(gaps_between(audit, 3, 3), destroyed << KL_GAP_DROPPED);
+        kl_audit_free(audit);
+        audit = trail_open(&o);
+        put_some(audit, 4, 5);
+        CHECK_EQ(gaps_between(audit, 3, 3), destroyed << KL_GAP_DROPPED);
+        kl_audit_free(audit);
+    }
+}
+
 /* A search whose file is rotated out reports that, even if a new file has the same inode. */
 TEST(search, overtaken_by_rotation)
 {

@@ -181,6 +181,85 @@ TEST(verify, dated_files)
     check_says(words, WHOLE, "whole\t1\t20\t4");
 }
 
+/* A date may also precede the extension, or lack a separator. Another log's file is ignored. */
+TEST(verify, other_names)
+{
+    char path[TRAIL_PATH_LEN];
+    char words[SAID_MAX];
+
+    write_rotated(path);
+    trail_move(path, "-20260301", "20260301");
+    trail_shell(path, "mv $log.1 ${log%.log}.1.log; echo other >${log%.log}-2.log");
+    check_says(path, WHOLE, "whole\t1\t20\t4");
+    (void)snprintf(words, sizeof words, "%.*s.1.log %s20260301 %s_2026-03-03 %s",
+                   (int)strlen(path) - 4, path, path, path, path);
+    check_says(words, WHOLE, "whole\t1\t20\t4");
+    trail_move(path, "", "-20260304");
+    check_says(path, WHOLE, "whole\t1\t20\t4");
+    trail_shell(path, "sed -i s/ops/dev/ ${log%.log}.1.log");
+    check_says(path, WRONG, "record 6, which was removed");
+    trail_shell(path, "rm ${log%.log}.1.log $log-20260304");
+    (void)snprintf(words, sizeof words, "--first 11 %s", path);
+    trail_move(path, "20260301", ".away");
+    check_says(words, WRONG, "the end was cut off");
+}
+
+/* A copy beside the log is no tampering, and excuses no change in either file. */
+TEST(verify, copy_beside_the_log)
+{
+    char path[TRAIL_PATH_LEN];
+
+    write_rotated(path);
+    trail_shell(path, "head -n 3 $log >$log.20260304; cp $log.1 $log.1.bak");
+    check_says(path, WHOLE, "whole\t1\t20\t6");
+    trail_shell(path, "sed -i 2s/ops/dev/ $log.20260304");
+    check_says(path, WRONG, "record 17 was changed");
+    trail_shell(path, "cp $log $log.20260304; sed -i 3d $log");
+    check_says(path, WRONG, "record 18, which was removed");
+}
+
+/* The node may delete a file while another program keeps older ones. Those are still verified. */
+TEST(verify, older_than_a_dropped_file)
+{
+    char path[TRAIL_PATH_LEN];
+    char words[SAID_MAX];
+    struct kl_audit_options o;
+
+    write_rotated(path);
+    o = trail_options(path);
+    o.files_max = 1;
+    o.file_max = 1;
+    trail_run(&o, 1);
+    check_says(path, PARTIAL, "partial\t11\t21\t3");
+    check_says(path, PARTIAL, "-20260301: its records are unchanged");
+    (void)snprintf(words, sizeof words, "--first 11 %s", path);
+    check_says(words, WHOLE, "whole\t11\t21\t3");
+    (void)snprintf(words, sizeof words, "--first 1 %s", path);
+    check_says(words, WRONG, "record 6, which was removed");
+    trail_shell(path, "sed -i 2s/ops/dev/ $log-20260301");
+    check_says(path, WRONG, "record 2 was changed");
+    trail_shell(path, "rm $log-20260301 ${log}_2026-03-03");
+    check_says(path, WRONG, "must begin with 11");
+}
+
+/* A log without records is whole only if it has never had one. */
+TEST(verify, empty_log)
+{
+    char path[TRAIL_PATH_LEN];
+    char words[SAID_MAX];
+    struct kl_audit_options o;
+
+    trail_path(path);
+    o = trail_options(path);
+    trail_run(&o, 0);
+    check_says(path, WHOLE, "whole\t1\t0\t0");
+    (void)snprintf(words, sizeof words, "--last 1 %s", path);
+    check_says(words, WRONG, "there is no record");
+    trail_run(&o, 1);
+    trail_put(path, "", 0);
+    check_says(path, WRONG, "there is no record of the log in it; if a file was rotated");
+}
+
 /* A compressed file is named, wherever it belongs, and its records are not reported as removed. */
 TEST(verify, compressed_files)
 {
@@ -472,6 +551,7 @@ TEST(verify, chain_that_cannot_continue)
     trail_put(name, "damaged", 7);
     check_refused(&o, KL_CORRUPT, "is damaged, so the audit log's hash chain cannot continue");
     CHECK_STATUS(kl_audit_check_chain(path, err, sizeof err), KL_CORRUPT);
+    CHECK(strstr(err, "if logrotate has rotated this file") != NULL);
     CHECK_EQ(unlink(name), 0);
     check_refused(&o, KL_CORRUPT, "is missing, so the audit log's hash chain cannot continue");
 }

@@ -146,6 +146,14 @@ void trail_move(const char *path, const char *from, const char *to)
     CHECK_EQ(system(command), 0);
 }
 
+void trail_shell(const char *path, const char *command)
+{
+    char line[3 * TRAIL_PATH_LEN];
+
+    (void)snprintf(line, sizeof line, "set -e; log='%s'; %s", path, command);
+    CHECK_EQ(system(line), 0);
+}
+
 int trail_verify(const char *words, char *err, size_t err_len)
 {
     char line[2000];

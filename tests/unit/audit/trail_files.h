@@ -40,6 +40,8 @@ void trail_free(struct trail_files *files);
 void trail_put(const char *path, const void *p, size_t n);
 /* Renames the file `path` + `from` to `path` + `to`, and compresses it if `to` ends with .gz. */
 void trail_move(const char *path, const char *from, const char *to);
+/* Runs a shell command, in which $log is `path`. */
+void trail_shell(const char *path, const char *command);
 
 /* Runs `kluis audit verify` with these arguments and returns its exit code. `err` receives its
  * standard output and standard error, truncated to fit. */
