@@ -5,10 +5,12 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <fnmatch.h>
+#include <libgen.h>
 #include <limits.h>
 #include <linux/xattr.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/file.h>
 #include <sys/xattr.h>
 #include <unistd.h>
 
@@ -150,6 +152,30 @@ bool kl_rotated_each(const char *path,
     }
     (void)closedir(dir);
     return true;
+}
+
+int kl_rotation_lock(const char *path, int operation)
+{
+    char folder[PATH_MAX];
+    int fd, number;
+
+    (void)snprintf(folder, sizeof folder, "%s", path);
+    fd = open(dirname(folder), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (fd < 0 || flock(fd, operation | LOCK_NB) == 0) {
+        return fd;
+    }
+    number = errno;
+    (void)close(fd);
+    errno = number;
+    return -1;
+}
+
+void kl_rotation_unlock(int fd)
+{
+    if (fd >= 0) {
+        (void)flock(fd, LOCK_UN); /* A child process may share the descriptor. */
+        (void)close(fd);
+    }
 }
 
 bool kl_fd_is_compressed(int fd)

@@ -29,7 +29,7 @@ int kl_log_file_open(const char *path, int flags, mode_t mode, const struct kl_l
 
 /* What the operator can do after kl_log_file_open() has set *lost. */
 #define KL_LOG_ACCESS_HINT                                                                         \
-    "give the directory that group and the setgid bit, or that ACL as its default"
+    "give the directory that ACL as its default, or leave the file in the node's group"
 
 /* Returns true for the end of a rotated file's name, such as ".1", ".2.gz" or "-20260302". */
 bool kl_is_rotation_suffix(const char *suffix);
@@ -39,6 +39,11 @@ bool kl_is_rotation_suffix(const char *suffix);
  * beside audit.log. Returns false and sets errno if the directory cannot be listed. */
 bool kl_rotated_each(const char *path,
                      void (*visit)(void *arg, const char *file, const char *suffix), void *arg);
+
+/* Calls flock() on the log's directory, without waiting. A rotation holds LOCK_EX, and a reader
+ * holds LOCK_SH while it opens the files. Returns a descriptor, or -1 with errno. */
+int kl_rotation_lock(const char *path, int operation);
+void kl_rotation_unlock(int fd); /* -1 is allowed. */
 
 /* Returns true if the open file starts like the output of gzip, xz, zstd or a similar program. */
 bool kl_fd_is_compressed(int fd);

@@ -138,7 +138,9 @@ static uint64_t last_to_drop(const struct kl_audit_file *f)
     size_t n;
 
     (void)snprintf(suffix, sizeof suffix, ".%u", f->trail.files_max);
-    old.fd = open_beside(f->trail.path, suffix, O_RDONLY | O_NONBLOCK);
+    old.fd = f->chained && f->trail.files_max != 0
+                 ? open_beside(f->trail.path, suffix, O_RDONLY | O_NONBLOCK)
+                 : -1;
     if (old.fd < 0) {
         return 0;
     }
@@ -148,25 +150,95 @@ static uint64_t last_to_drop(const struct kl_audit_file *f)
     return kl_chain_number(kl_bytes_of(last, n));
 }
 
-static void rotate(struct kl_audit_file *f)
+/* Saves `firsts` after the records up to `dropped` were deleted. If another program rotates too,
+ * they are not the ones that `firsts` expects. A number beyond the chain's own belongs to an earlier
+ * chain. */
+static void note_dropped(struct kl_audit_file *f, uint64_t dropped)
 {
-    const unsigned kept = f->trail.files_max;
-    const uint64_t dropped = f->chained && kept != 0 ? last_to_drop(f) : 0;
-
-    if (!kl_trail_rotate(&f->trail) || !f->chained) {
-        return;
-    }
-    memmove(f->firsts + 1, f->firsts, kept * sizeof f->firsts[0]);
-    memset(f->firsts + 1 + kept, 0, (KL_AUDIT_FILES_MAX - kept) * sizeof f->firsts[0]);
-    f->firsts[0] = f->chain.next;
-    /* After another program's rotations, the deleted file is not the one that `firsts` expects. A
-     * number beyond the chain's own belongs to an earlier chain. */
-    for (unsigned i = 1; dropped < f->chain.next && i <= kept && f->firsts[i] != 0; i++) {
-        f->firsts[i] = f->firsts[i] > dropped ? f->firsts[i] : dropped + 1;
+    for (size_t i = 0; dropped < f->chain.next && i <= KL_AUDIT_FILES_MAX; i++) {
+        f->firsts[i] = f->firsts[i] == 0 || f->firsts[i] > dropped ? f->firsts[i] : dropped + 1;
     }
     /* After a failure the next rotation saves them; until then verification reports a missing
      * start. */
     (void)save_firsts(f);
+}
+
+static void second_name(const struct kl_audit_file *f, char out[PATH_MAX])
+{
+    const char *path = f->trail.path, *slash = strrchr(path, '/');
+    const int folder_len = slash == NULL ? 0 : (int)(slash + 1 - path);
+
+    (void)snprintf(out, PATH_MAX, "%.*s.%s.1", folder_len, path, path + folder_len);
+}
+
+static void guard_newest(const struct kl_audit_file *f)
+{
+    char newest[PATH_MAX], second[PATH_MAX];
+
+    if (f->guarded) {
+        (void)snprintf(newest, sizeof newest, "%s.1", f->trail.path);
+        second_name(f, second);
+        (void)unlink(second);
+        (void)!link(newest, second); /* Some file systems have no hard links. */
+    }
+}
+
+static void find_newest(void *found, const char *file, const char *suffix)
+{
+    (void)file;
+    *(bool *)found |=
+        suffix != NULL && (strcmp(suffix, ".1") == 0 || strncmp(suffix, ".1.", 3) == 0);
+}
+
+/* Reopens the file if necessary, and puts back a PATH.1 that was overwritten. If that file has lost
+ * its name while PATH stayed in place, it was deleted on purpose, so the order of the steps matters. */
+static void look_after(struct kl_audit_file *f)
+{
+    char second[PATH_MAX];
+    struct stat s;
+    bool orphaned, replaced, overwritten = false;
+
+    second_name(f, second);
+    orphaned = f->guarded && lstat(second, &s) == 0 && s.st_nlink == 1;
+    if (!kl_trail_look_after(&f->trail)) {
+        return;
+    }
+    replaced = f->trail.replaced;
+    f->trail.replaced = false;
+    if (f->guarded && replaced && lstat(second, &s) == 0 && s.st_nlink == 1 &&
+        kl_rotated_each(f->trail.path, find_newest, &overwritten) && overwritten) {
+        const uint64_t dropped = last_to_drop(f);
+
+        if (kl_trail_insert(&f->trail, second) && f->chained) {
+            note_dropped(f, dropped);
+        }
+    } else if (orphaned || (f->guarded && replaced)) {
+        (void)unlink(second);
+    }
+}
+
+static void rotate(struct kl_audit_file *f)
+{
+    const unsigned kept = f->trail.files_max;
+    const int lock = f->chained ? kl_rotation_lock(f->trail.path, LOCK_EX) : -1;
+    uint64_t dropped;
+
+    /* A verifier is opening the files. One that hangs delays the rotation only for a while. */
+    if (f->chained && lock < 0 && errno == EWOULDBLOCK &&
+        f->trail.size < f->trail.file_max + f->trail.file_max / 2) {
+        return;
+    }
+    dropped = last_to_drop(f);
+    if (kl_trail_rotate(&f->trail)) {
+        guard_newest(f);
+        if (f->chained) {
+            memmove(f->firsts + 1, f->firsts, kept * sizeof f->firsts[0]);
+            memset(f->firsts + 1 + kept, 0, (KL_AUDIT_FILES_MAX - kept) * sizeof f->firsts[0]);
+            f->firsts[0] = f->chain.next;
+            note_dropped(f, dropped);
+        }
+    }
+    kl_rotation_unlock(lock);
 }
 
 /*
@@ -318,8 +390,10 @@ enum kl_status kl_audit_file_open(struct kl_audit_file *f, const struct kl_audit
     bool parted;
     enum kl_status st;
 
-    *f = (struct kl_audit_file){
-        .chained = chained, .chain_fd = -1, .sealed = KL_BUF(SEALED_LEN_MAX)};
+    *f = (struct kl_audit_file){.chained = chained,
+                                .guarded = !o->is_private && o->files_max >= 2,
+                                .chain_fd = -1,
+                                .sealed = KL_BUF(SEALED_LEN_MAX)};
     st = kl_trail_open(&f->trail, o->path, o->file_max, o->files_max, chained);
     if (st != KL_OK) {
         return failed(st, err, err_len, o->path, "",
@@ -327,10 +401,16 @@ enum kl_status kl_audit_file_open(struct kl_audit_file *f, const struct kl_audit
                       : st == KL_NO_MEMORY ? "out of memory"
                                            : strerrordesc_np(errno));
     }
+    /* An empty file may come from a rotation while the node was stopped. */
+    f->trail.replaced = f->trail.size == 0;
     parted = part_formats(f);
     st = chained ? open_chain(f, err, err_len) : KL_OK;
     if (st == KL_OK && chained && parted && begin_files(f) != KL_OK) {
         st = failed(KL_IO, err, err_len, o->path, ".chain", strerrordesc_np(errno));
+    }
+    if (st == KL_OK) {
+        look_after(f);
+        guard_newest(f);
     }
     return st;
 }
@@ -387,7 +467,7 @@ static bool fits(const struct kl_audit_file *f, size_t n, size_t records)
 size_t kl_audit_file_write(struct kl_audit_file *f, const char *lines, size_t n, size_t records)
 {
     if (n == 0) {
-        (void)kl_trail_look_after(&f->trail);
+        look_after(f);
     }
     while (n != 0) {
         size_t part = n;
@@ -396,7 +476,7 @@ size_t kl_audit_file_write(struct kl_audit_file *f, const char *lines, size_t n,
         /* Write line by line until the file has been rotated. */
         if (!fits(f, part, part_records)) {
             /* Update the size, because another program may have truncated the file. */
-            (void)kl_trail_look_after(&f->trail);
+            look_after(f);
             part = (size_t)((const char *)memchr(lines, '\n', n) - lines) + 1;
             part_records = 1;
             if (f->trail.size != 0 && !fits(f, part, 1)) {
@@ -409,6 +489,9 @@ size_t kl_audit_file_write(struct kl_audit_file *f, const char *lines, size_t n,
         lines += part;
         n -= part;
         records -= part_records;
+    }
+    if (f->trail.replaced) {
+        look_after(f);
     }
     report_destroyed(f);
     return records;

@@ -184,6 +184,7 @@ bool kl_trail_look_after(struct kl_trail *t)
         return true;
     }
     if (open_file(t)) {
+        t->replaced = true;
         kl_log(KL_LOG_INFO, "audit", "reopened the audit log file=%s", t->path);
         return true;
     }
@@ -280,24 +281,31 @@ size_t kl_trail_last(const struct kl_trail *t, char *out, size_t room)
     return n - at;
 }
 
-/* Renames the files, and returns 0 or the errno for PATH. Files numbered above files_max are left
- * alone, because they come from an earlier setting or an operator keeps them there. */
-static int rename_files(const struct kl_trail *t)
+/* Renames `file` to PATH.age, and returns 0 or errno. With `shift`, it first makes room by raising
+ * the numbers from `age` on. Files numbered above files_max are left alone, because they come from
+ * an earlier setting or an operator keeps them there. */
+static int rename_files(struct kl_trail *t, const char *file, unsigned age, bool shift)
 {
     char from[PATH_MAX];
     char to[PATH_MAX];
-    bool shifted;
+    int number;
 
-    (void)snprintf(to, sizeof to, "%s.1", t->path);
-    /* If a failed attempt has made room, this one must not delete another old file. */
-    shifted = t->stuck_size != 0 && access(to, F_OK) != 0;
-    for (unsigned i = t->files_max; !shifted && i >= 2; i--) {
+    (void)pthread_mutex_lock(&t->renaming);
+    t->rotations++;
+    for (unsigned i = t->files_max; shift && i > age; i--) {
         (void)snprintf(to, sizeof to, "%s.%u", t->path, i);
         (void)snprintf(from, sizeof from, "%s.%u", t->path, i - 1);
         (void)rename(from, to); /* Missing files are skipped. */
     }
-    (void)snprintf(to, sizeof to, "%s.1", t->path);
-    return (t->files_max == 0 ? unlink(t->path) : rename(t->path, to)) == 0 ? 0 : errno;
+    (void)snprintf(to, sizeof to, "%s.%u", t->path, age);
+    number = (age > t->files_max ? unlink(file) : rename(file, to)) == 0 ? 0 : errno;
+    (void)pthread_mutex_unlock(&t->renaming);
+    return number;
+}
+
+bool kl_trail_insert(struct kl_trail *t, const char *file)
+{
+    return rename_files(t, file, 2, true) == 0;
 }
 
 static bool may_rotate(const struct kl_trail *t)
@@ -313,16 +321,16 @@ static bool may_rotate(const struct kl_trail *t)
 bool kl_trail_rotate(struct kl_trail *t)
 {
     const size_t size = t->size;
+    char newest[PATH_MAX];
     int number;
 
     if (!may_rotate(t)) {
         return false;
     }
     leave_file(t);
-    (void)pthread_mutex_lock(&t->renaming);
-    t->rotations++;
-    number = rename_files(t);
-    (void)pthread_mutex_unlock(&t->renaming);
+    (void)snprintf(newest, sizeof newest, "%s.1", t->path);
+    /* If a failed attempt has made room, this one must not delete another old file. */
+    number = rename_files(t, t->path, 1, t->stuck_size == 0 || access(newest, F_OK) == 0);
     (void)open_file(t); /* If this fails, the next write retries and logs the error. */
     if (number != 0 && t->stuck_size == 0) {
         kl_log(KL_LOG_ERROR, "audit",

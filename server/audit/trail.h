@@ -30,6 +30,7 @@ struct kl_trail {
     /* Remove a partial last line instead of terminating it. No reply was sent for such a line. */
     bool cut;
     bool began_file;             /* Set by a write to an empty file. The owner clears it. */
+    bool replaced;               /* Set after a reopening. The owner clears it. */
     uint64_t freed;              /* The reserve of the previous file, until the next one is open. */
     struct kl_log_access access; /* The permissions of the previous file, for the next one. */
     /* If not 0, another program has copied and emptied the file, and the lines that were written
@@ -64,6 +65,8 @@ size_t kl_trail_last(const struct kl_trail *t, char *out, size_t room);
  * and returns false if PATH is not the open file. It also returns false, and logs the first failure,
  * if PATH cannot be renamed. */
 bool kl_trail_rotate(struct kl_trail *t);
+/* Renames PATH.2 to PATH.3 and so on, drops the oldest file, and renames `file` to PATH.2. */
+bool kl_trail_insert(struct kl_trail *t, const char *file);
 /* Syncs and closes the file and frees the path. It accepts a struct that is zeroed except that fd
  * is -1. */
 void kl_trail_close(struct kl_trail *t);

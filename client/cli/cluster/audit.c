@@ -19,8 +19,10 @@
 #include "common/names.h"
 
 #include <errno.h>
+#include <poll.h>
 #include <stdarg.h>
 #include <string.h>
+#include <sys/file.h>
 #include <unistd.h>
 
 enum {
@@ -30,6 +32,8 @@ enum {
     AHEAD_MAX = 1 << 30, /* how many records the node may have added since PATH.chain was read */
     KEY_FILE_MAX = 4096,
     PARTS_MAX = 10000,
+    LOCK_PAUSE_MS = 10,
+    LOCK_ATTEMPTS_MAX = 500,
 };
 
 /* How the command came to a file. A guessed name may belong to another log. */
@@ -148,6 +152,15 @@ static int explain(const struct check *c, const struct part *p)
                : wrong(c, p, "this is not record %llu: the line was changed or inserted", next);
 }
 
+/* Returns true if an incomplete line may be a new record that the node is writing now. */
+static bool is_being_written(const struct check *c, const struct part *p)
+{
+    struct stat now;
+
+    return c->chain.next > c->last && feof(p->file) && fstat(fileno(p->file), &now) == 0 &&
+           now.st_size > p->status.st_size;
+}
+
 /* Verifies a file whose first line must be record `first`. */
 static int check_part(struct check *c, struct part *p, uint64_t first)
 {
@@ -162,7 +175,8 @@ static int check_part(struct check *c, struct part *p, uint64_t first)
                                strerror(errno));
     }
     if (st == KL_CORRUPT && p->text[p->len - 1] != '\n') {
-        return wrong(c, p, "the line is incomplete or too long");
+        return is_being_written(c, p) ? KL_CLI_OK
+                                      : wrong(c, p, "the line is incomplete or too long");
     }
     return st == KL_OK ? KL_CLI_OK
            : st == KL_CORRUPT
@@ -525,6 +539,22 @@ static int find_ends(struct check *c)
     return code;
 }
 
+/* Reads the expected range and opens the files between two rotations of a running node. */
+static int open_log(struct check *c)
+{
+    int lock = kl_rotation_lock(c->path, LOCK_SH);
+    int code;
+
+    for (unsigned i = 0; lock < 0 && errno == EWOULDBLOCK && i < LOCK_ATTEMPTS_MAX; i++) {
+        (void)poll(NULL, 0, LOCK_PAUSE_MS);
+        lock = kl_rotation_lock(c->path, LOCK_SH);
+    }
+    code = find_ends(c);
+    code = code == KL_CLI_OK ? open_parts(c) : code;
+    kl_rotation_unlock(lock);
+    return code;
+}
+
 /* ---------------------------------------------------------------- the command */
 
 static int print_result(const struct check *c)
@@ -548,8 +578,7 @@ int kl_cli_audit_verify(struct kl_cli *cli)
     *c = (struct check){.cli = cli, .end = 1};
     find_path(c);
     code = read_key(c);
-    code = code == KL_CLI_OK ? find_ends(c) : code;
-    code = code == KL_CLI_OK ? open_parts(c) : code;
+    code = code == KL_CLI_OK ? open_log(c) : code;
     code = code == KL_CLI_OK && c->parts_n != 0 ? check_all(c) : code;
     code = code == KL_CLI_OK ? print_result(c) : code;
     for (size_t i = 0; i < c->parts_n; i++) {

@@ -2,9 +2,11 @@
 #include "tests/unit/audit/trail_files.h"
 
 #include "common/formats/chain.h"
+#include "common/fs/rotation.h"
 
 #include <fcntl.h>
 #include <string.h>
+#include <sys/file.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -240,6 +242,52 @@ TEST(verify, older_than_a_dropped_file)
     check_says(path, WRONG, "record 2 was changed");
     trail_shell(path, "rm $log-20260301 ${log}_2026-03-03");
     check_says(path, WRONG, "must begin with 11");
+}
+
+/* logrotate with `compress` overwrites the node's newest rotated file, which the node puts back,
+ * also at its next start. A file that was only deleted stays deleted. */
+TEST(verify, overwritten_by_logrotate)
+{
+    for (unsigned running = 0; running <= 1; running++) {
+        char path[TRAIL_PATH_LEN];
+        struct kl_audit_options o;
+        struct kl_audit *audit;
+
+        trail_path(path);
+        o = trail_options(path);
+        o.file_max = 1;
+        trail_run(&o, 3);
+        o.file_max = 20000;
+        audit = running ? trail_open(&o) : NULL;
+        trail_move(path, "", ".1");
+        audit = running ? audit : trail_open(&o);
+        trail_write(audit, 1);
+        kl_audit_free(audit);
+        check_says(path, WHOLE, "whole\t1\t4\t4");
+        audit = trail_open(&o);
+        trail_shell(path, running ? "rm $log.1" : "rm $log $log.1");
+        kl_audit_free(audit);
+        trail_shell(path, "test ! -e ${log%/*}/.${log##*/}.1; test ! -e $log.4");
+    }
+}
+
+/* A rotation waits while a verifier opens the files, but not for ever. */
+TEST(verify, delays_rotation)
+{
+    char path[TRAIL_PATH_LEN];
+    struct kl_audit_options o;
+    struct trail_files files;
+    int lock;
+
+    trail_path(path);
+    o = trail_options(path);
+    lock = kl_rotation_lock(path, LOCK_SH);
+    trail_run(&o, 70);
+    check_says(path, WHOLE, "whole\t1\t70\t2");
+    kl_rotation_unlock(lock);
+    trail_read(path, &files);
+    CHECK(files.list[0].n >= o.file_max + o.file_max / 2);
+    trail_free(&files);
 }
 
 /* A log without records is whole only if it has never had one. */
