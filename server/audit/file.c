@@ -150,17 +150,20 @@ static uint64_t last_to_drop(const struct kl_audit_file *f)
     return kl_chain_number(kl_bytes_of(last, n));
 }
 
-/* Saves `firsts` after the records up to `dropped` were deleted. If another program rotates too,
- * they are not the ones that `firsts` expects. A number beyond the chain's own belongs to an earlier
+/* Excludes the file that a rotation is about to delete from `firsts`. If another program rotates too,
+ * it is not the file that `firsts` expects. A number beyond the chain's own belongs to an earlier
  * chain. */
-static void note_dropped(struct kl_audit_file *f, uint64_t dropped)
+static void announce_drop(struct kl_audit_file *f)
 {
-    for (size_t i = 0; dropped < f->chain.next && i <= KL_AUDIT_FILES_MAX; i++) {
+    const uint64_t dropped = last_to_drop(f);
+
+    if (dropped == 0 || dropped >= f->chain.next) {
+        return;
+    }
+    for (size_t i = 0; i <= KL_AUDIT_FILES_MAX; i++) {
         f->firsts[i] = f->firsts[i] == 0 || f->firsts[i] > dropped ? f->firsts[i] : dropped + 1;
     }
-    /* After a failure the next rotation saves them; until then verification reports a missing
-     * start. */
-    (void)save_firsts(f);
+    (void)save_firsts(f); /* The process may be killed right after the deletion. */
 }
 
 static void second_name(const struct kl_audit_file *f, char out[PATH_MAX])
@@ -180,6 +183,20 @@ static void guard_newest(const struct kl_audit_file *f)
         second_name(f, second);
         (void)unlink(second);
         (void)!link(newest, second); /* Some file systems have no hard links. */
+    }
+}
+
+/* Renames a file to PATH.2, and moves the older files only if that name is in use. */
+static void put_back(struct kl_audit_file *f, const char *file)
+{
+    char name[PATH_MAX];
+
+    (void)snprintf(name, sizeof name, "%s.2", f->trail.path);
+    if (access(name, F_OK) == 0) {
+        announce_drop(f);
+        kl_trail_insert(&f->trail, file);
+    } else {
+        (void)rename(file, name);
     }
 }
 
@@ -207,11 +224,7 @@ static void look_after(struct kl_audit_file *f)
     f->trail.replaced = false;
     if (f->guarded && replaced && lstat(second, &s) == 0 && s.st_nlink == 1 &&
         kl_rotated_each(f->trail.path, find_newest, &overwritten) && overwritten) {
-        const uint64_t dropped = last_to_drop(f);
-
-        if (kl_trail_insert(&f->trail, second) && f->chained) {
-            note_dropped(f, dropped);
-        }
+        put_back(f, second);
     } else if (orphaned || (f->guarded && replaced)) {
         (void)unlink(second);
     }
@@ -220,23 +233,32 @@ static void look_after(struct kl_audit_file *f)
 static void rotate(struct kl_audit_file *f)
 {
     const unsigned kept = f->trail.files_max;
-    const int lock = f->chained ? kl_rotation_lock(f->trail.path, LOCK_EX) : -1;
-    uint64_t dropped;
+    int lock;
+    uint64_t before[KL_AUDIT_FILES_MAX + 1];
 
+    if (!kl_trail_may_rotate(&f->trail)) {
+        return;
+    }
+    lock = f->chained ? kl_rotation_lock(f->trail.path, LOCK_EX) : -1;
     /* A verifier is opening the files. One that hangs delays the rotation only for a while. */
     if (f->chained && lock < 0 && errno == EWOULDBLOCK &&
         f->trail.size < f->trail.file_max + f->trail.file_max / 2) {
         return;
     }
-    dropped = last_to_drop(f);
+    memcpy(before, f->firsts, sizeof before);
+    announce_drop(f);
     if (kl_trail_rotate(&f->trail)) {
         guard_newest(f);
-        if (f->chained) {
-            memmove(f->firsts + 1, f->firsts, kept * sizeof f->firsts[0]);
-            memset(f->firsts + 1 + kept, 0, (KL_AUDIT_FILES_MAX - kept) * sizeof f->firsts[0]);
-            f->firsts[0] = f->chain.next;
-            note_dropped(f, dropped);
-        }
+        memmove(f->firsts + 1, f->firsts, kept * sizeof f->firsts[0]);
+        memset(f->firsts + 1 + kept, 0, (KL_AUDIT_FILES_MAX - kept) * sizeof f->firsts[0]);
+        f->firsts[0] = f->chain.next;
+    } else {
+        memcpy(f->firsts, before, sizeof before);
+    }
+    if (f->chained) {
+        /* After a failure the next rotation saves them; until then verification reports a missing
+         * start. */
+        (void)save_firsts(f);
     }
     kl_rotation_unlock(lock);
 }

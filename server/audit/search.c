@@ -672,6 +672,9 @@ enum kl_status kl_trail_list(struct kl_trail *t, struct kl_trail_files *out)
                 return st;
             }
             (void)close(fd);
+            /* A file that was rotated without records is older than the next one's first record. */
+            hole =
+                hole || (file->end.end == 0 && out->n != 0 && file->changed_ms > file[-1].first_ms);
             if (file->end.end >= HEAD_LEN && (out->n == 0 || !is_part_of(file, file - 1))) {
                 file->after_hole = hole;
                 hole = false;

@@ -303,12 +303,12 @@ static int rename_files(struct kl_trail *t, const char *file, unsigned age, bool
     return number;
 }
 
-bool kl_trail_insert(struct kl_trail *t, const char *file)
+void kl_trail_insert(struct kl_trail *t, const char *file)
 {
-    return rename_files(t, file, 2, true) == 0;
+    (void)rename_files(t, file, 2, true);
 }
 
-static bool may_rotate(const struct kl_trail *t)
+bool kl_trail_may_rotate(const struct kl_trail *t)
 {
     struct stat own;
 
@@ -324,7 +324,7 @@ bool kl_trail_rotate(struct kl_trail *t)
     char newest[PATH_MAX];
     int number;
 
-    if (!may_rotate(t)) {
+    if (!kl_trail_may_rotate(t)) {
         return false;
     }
     leave_file(t);

@@ -61,12 +61,14 @@ uint64_t kl_trail_reserved(const struct kl_trail *t);
 /* Copies the last line to `out`, or as much of its end as fits. Returns the length, or 0 if there
  * is no line. */
 size_t kl_trail_last(const struct kl_trail *t, char *out, size_t room);
+/* Returns false if PATH is not the open file, or if a rotation has failed a short while ago. */
+bool kl_trail_may_rotate(const struct kl_trail *t);
 /* Renames PATH to PATH.1, PATH.1 to PATH.2 and so on, and drops the oldest file. It does nothing
- * and returns false if PATH is not the open file. It also returns false, and logs the first failure,
+ * and returns false unless kl_trail_may_rotate(). It also returns false, and logs the first failure,
  * if PATH cannot be renamed. */
 bool kl_trail_rotate(struct kl_trail *t);
 /* Renames PATH.2 to PATH.3 and so on, drops the oldest file, and renames `file` to PATH.2. */
-bool kl_trail_insert(struct kl_trail *t, const char *file);
+void kl_trail_insert(struct kl_trail *t, const char *file);
 /* Syncs and closes the file and frees the path. It accepts a struct that is zeroed except that fd
  * is -1. */
 void kl_trail_close(struct kl_trail *t);

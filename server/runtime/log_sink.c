@@ -280,7 +280,17 @@ enum kl_status kl_log_sink_check(struct kl_log_options o, char *err, size_t err_
     const int error = o.to == KL_LOG_TO_FILE       ? file_fault(o.path)
                       : o.to == KL_LOG_TO_JOURNALD ? socket_fault(o.path)
                                                    : 0;
+    char chain[PATH_MAX];
 
+    /* After a change of audit_file, the node writes the former one until its restart. */
+    if (o.to == KL_LOG_TO_FILE && snprintf(chain, sizeof chain, "%s.chain", o.path) < PATH_MAX &&
+        access(chain, F_OK) == 0) {
+        (void)snprintf(err, err_len,
+                       "log_file %s: this is an audit log, which would then fail verification; "
+                       "choose a separate file",
+                       o.path);
+        return KL_INVALID_ARGUMENT;
+    }
     return error == 0 ? KL_OK : refuse(&o, error, err, err_len);
 }
 

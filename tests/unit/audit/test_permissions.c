@@ -164,6 +164,19 @@ TEST(permissions, node_log)
     check_like_old(path);
 }
 
+TEST(permissions, node_log_is_no_audit_log)
+{
+    char path[TRAIL_PATH_LEN], err[512];
+    struct kl_audit_options o;
+
+    trail_path(path);
+    o = trail_options(path);
+    trail_run(&o, 1);
+    CHECK_STATUS(kl_log_sink_check((struct kl_log_options){.to = KL_LOG_TO_FILE, .path = path}, err,
+                                   sizeof err),
+                 KL_INVALID_ARGUMENT);
+}
+
 /* Creates a file as a user who is not in the old file's group, and returns its mode. */
 static mode_t create_without_group(const char *name, bool *lost)
 {

@@ -266,6 +266,11 @@ TEST(search, unread_files)
         trail_move(path, ".2", ".3");
         trail_move(path, unread[k], ".2");
         CHECK_EQ(gaps_between(audit, 11, 12), k == 0 ? 1u << KL_GAP_FILE_MISSING : 0);
+        /* An empty file is a gap only if it was emptied after its rotation. */
+        trail_shell(path, ": >$log.2");
+        CHECK_EQ(gaps_between(audit, 11, 12), 1u << KL_GAP_FILE_MISSING);
+        date_file(path, ".2", 10);
+        CHECK_EQ(gaps_between(audit, 11, 12), 0);
         kl_audit_free(audit);
     }
 }
