@@ -419,7 +419,7 @@ static enum kl_status check_long_term(struct kl_work *w)
         !lacks_space(w)) {
         return kl_call_field(call, KL_EXHAUSTED, "audit",
                              "this node cannot write audit records, so nothing was purged; ask an "
-                             "operator to free space for the audit logs");
+                             "operator to repair the audit logs (kluis cluster status)");
     }
     if (name == NULL || call->by_seal || call->by_schedule ||
         kl_audit_admits(w->d->o.audit, name) || lacks_space(w)) {
@@ -519,9 +519,10 @@ static enum kl_status withhold(struct kl_work *w, enum kl_status status)
     if (status != KL_OK || kl_audit_takes_values(w->d->o.audit) || !discloses(w->call.route)) {
         return status;
     }
-    return kl_call_field(&w->call, KL_UNAVAILABLE, "audit",
-                         "this node cannot write audit records, so it returns no values; use "
-                         "another node, or ask an operator to free space for audit_file");
+    return kl_call_field(
+        &w->call, KL_UNAVAILABLE, "audit",
+        "this node cannot write audit records, so it returns no values; use "
+        "another node, or ask an operator to repair the audit log (kluis cluster status)");
 }
 
 enum kl_status kl_record_call(struct kl_call_runner *r, struct kl_work *w, enum kl_status status,
