@@ -7,9 +7,16 @@
 #include <errno.h>
 #include <iconv.h>
 #include <limits.h>
+#include <openssl/asn1.h>
 #include <openssl/bio.h>
 
-enum { PEM_FILE_MAX = 64 << 20, PART = 4096, DOS_END_OF_FILE = 0x1a };
+#define CAPITALS     "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
+#define SMALL        "abcdefghijklmnopqrstuvwxyz"
+#define ALPHANUMERIC CAPITALS SMALL "0123456789"
+#define BEGIN        "-----BEGIN "
+#define END          "-----END "
+
+enum { PEM_FILE_MAX = 64 << 20, PEM_LINE = 64, PART = 4096, DOS_END_OF_FILE = 0x1a };
 
 struct kl_text_mark kl_text_mark(struct kl_bytes file)
 {
@@ -221,6 +228,161 @@ BIO *kl_pem_take(BIO *file)
     errno = error == 0 ? ENOMEM : error;
     return pem;
 }
+
+/* ---------------------------------------------------------------- the blocks of a PEM file */
+
+static bool starts_with(const char *p, const char *word)
+{
+    return strncmp(p, word, strlen(word)) == 0;
+}
+
+static bool skip(const char **p, const char *word)
+{
+    const bool there = starts_with(*p, word);
+
+    *p += there ? strlen(word) : 0;
+    return there;
+}
+
+/* Skips the whitespace, quotes and escapes that spreadsheets, emails, web pages and JSON strings
+ * add around PEM lines. */
+static void skip_wrapping(const char **p)
+{
+    do {
+        *p += strspn(*p, " \t\n\"',;>\xa0"); /* 0xa0 is a no-break space from UTF-16. */
+    } while (skip(p, "\\n") || skip(p, "\\r") || skip(p, "\xc2\xa0"));
+}
+
+/* Copies a "-----BEGIN LABEL-----" or "-----END LABEL-----" line. Returns false if there is none at
+ * *p. */
+static bool copy_boundary(const char **p, const char *opening, char **to)
+{
+    const char *from = *p;
+
+    if (!skip(p, opening)) {
+        return false;
+    }
+    *p += strspn(*p, ALPHANUMERIC " #.");
+    if (!skip(p, "-----")) {
+        return false;
+    }
+    *to = mempcpy(*to, from, (size_t)(*p - from));
+    *(*to)++ = '\n';
+    return true;
+}
+
+/* Copies a header line of a key with legacy PEM encryption (RFC 1421), if it is present. */
+static void copy_header(const char **p, const char *name, const char *end, char **to)
+{
+    const char *from;
+
+    skip_wrapping(p);
+    from = *p;
+    if (skip(p, name)) {
+        *p += strspn(*p, ALPHANUMERIC ",-");
+        *to = mempcpy(mempcpy(*to, from, (size_t)(*p - from)), end, strlen(end));
+    }
+}
+
+/* Copies the block at *p, and counts its base64 digits. Returns false if it is incomplete. */
+static bool copy_block(const char **p, char **to, size_t *digits)
+{
+    if (!copy_boundary(p, BEGIN, to)) {
+        return false;
+    }
+    copy_header(p, "Proc-Type: ", "\n", to);
+    copy_header(p, "DEK-Info: ", "\n\n", to);
+    for (skip_wrapping(p); **p != '\0' && strchr(ALPHANUMERIC "+/=", **p) != NULL;
+         skip_wrapping(p)) {
+        *(*to)++ = *(*p)++;
+        *to = mempcpy(*to, "\n", ++*digits % PEM_LINE == 0);
+    }
+    *to = mempcpy(*to, "\n", *digits % PEM_LINE != 0);
+    return copy_boundary(p, END, to);
+}
+
+/* Looks for the object identifier of an algorithm or a curve, or for the start of an RSA key in
+ * PKCS#1, which has none. Other bytes that are not text occur in bag attributes, and in comments
+ * that were in UTF-16. */
+static bool holds_der(const char *text)
+{
+    for (const char *p = text; (p = strchr(p, V_ASN1_OBJECT)) != NULL; p++) {
+        if (p[1] > 0 && p[1] < '\n' && (p[2] == 0x2a || p[2] == 0x2b)) { /* 1.2 or 1.3 */
+            return true;
+        }
+    }
+    /* These are the version, whose zero byte kl_pem_reduce() has dropped, and a long modulus. */
+    return strstr(text, "\2\1\2\x81") != NULL || strstr(text, "\2\1\2\x82") != NULL;
+}
+
+/* Returns true if a word of n base64 digits could be a line of a block. Fingerprints, host names
+ * and most URLs are shorter, or have letters of only one case. */
+static bool is_base64(const char *word, size_t n)
+{
+    return n >= PEM_LINE && strspn(word, CAPITALS "0123456789+/") < n &&
+           strspn(word, SMALL "0123456789+/") < n;
+}
+
+/* Returns true if the copy of an incomplete block shows data instead of the words of a sentence.
+ * DER begins with an M in base64. */
+static bool is_begun(const char *copy, const char *end, size_t digits)
+{
+    return digits >= PEM_LINE || memmem(copy, (size_t)(end - copy), "-\nM", 3) != NULL;
+}
+
+/* Copies the blocks of a reduced text. Returns the first place outside them that has base64, an
+ * incomplete block, or a boundary at the start of a line. Returns NULL if there is none. */
+static const char *copy_blocks(const char *p, char *to, struct kl_pem *out)
+{
+    for (bool line_start = true; *p != '\0';) {
+        const char *end = p;
+        char *start = to + out->blocks.len, *filled = start;
+        const size_t word = strspn(p, ALPHANUMERIC "+/");
+        size_t digits = 0;
+
+        if (copy_block(&end, &filled, &digits)) {
+            /* A sentence that quotes both boundaries has too little between them for a key. */
+            if (line_start || digits >= PEM_LINE) {
+                out->blocks.len = (size_t)(filled - to);
+                out->n++;
+            }
+            p = end;
+        } else if (is_base64(p, word) || is_begun(start, filled, digits) ||
+                   (line_start && (starts_with(p, BEGIN) || starts_with(p, END)))) {
+            return p;
+        } else if (line_start && *p == '#') {
+            p += strcspn(p, "\n");
+        } else {
+            line_start = *p == '\n' || (line_start && strchr(" \t\">", *p) != NULL);
+            p += word == 0 ? 1 : word;
+        }
+    }
+    return NULL;
+}
+
+bool kl_pem_extract(struct kl_bytes file, char *room, struct kl_pem *out)
+{
+    char *text = room, *blocks = room + file.len + 1;
+    const char *stray;
+
+    if (file.len != 0) {
+        memcpy(text, file.ptr, file.len);
+    }
+    text[kl_pem_reduce((uint8_t *)text, file.len)] = '\0';
+    *out = (struct kl_pem){.blocks = kl_bytes_of(blocks, 0)};
+    out->other = holds_der(text)                                ? "binary data in DER"
+                 : strstr(text, "\"kty\"") != NULL              ? "a JSON Web Key"
+                 : strstr(text, "PuTTY-User-Key-File-") != NULL ? "a PuTTY key"
+                                                                : NULL;
+    stray = copy_blocks(text, blocks, out);
+    blocks[out->blocks.len] = '\0';
+    for (const char *p = text; stray != NULL && p <= stray; p++) {
+        out->stray_line += p == text || p[-1] == '\n';
+    }
+    return out->other == NULL && stray == NULL;
+}
+
+/* ---------------------------------------------------------------- shells */
 
 enum kl_status kl_text_put_shell_word(struct kl_buf *out, const char *text)
 {

@@ -10,6 +10,11 @@
 /* The end of a message about a file for which kl_text_is_wide() is true. */
 #define KL_TEXT_WIDE "is saved as UTF-16 or has NUL bytes; save it as UTF-8"
 
+/* The end of a message about the `stray_line` of struct kl_pem. */
+#define KL_PEM_STRAY                                                                               \
+    "has a damaged PEM block, or base64 outside a block; copy the block again with its BEGIN and " \
+    "END lines, or remove it"
+
 enum { KL_UTF16_MARK_LEN = 2 };
 
 /* A byte order mark. */
@@ -61,5 +66,22 @@ BIO *kl_pem_from_text(struct kl_bytes text);
 /* Does the same for the result of kl_os_open_bio(), which it frees. The file may have up to 64 MiB.
  * Returns NULL with errno set, also if `file` is NULL. */
 BIO *kl_pem_take(BIO *file);
+
+/* The result of kl_pem_extract(). */
+struct kl_pem {
+    struct kl_bytes blocks; /* The blocks as OpenSSL writes them, followed by a NUL. */
+    unsigned n;             /* The number of blocks. */
+    const char *other;      /* Names a part in another format, such as "a PuTTY key", or is NULL. */
+    unsigned stray_line;    /* The first line of a damaged block or of bare base64, or 0. */
+};
+/* Returns the room that kl_pem_extract() needs for a file of n bytes. */
+static inline size_t kl_pem_room(size_t n)
+{
+    return 3 * n + 2;
+}
+/* Extracts the blocks of a PEM file, however they were encoded, indented, quoted or wrapped. Returns
+ * false if the rest of the file may hold a key or certificate, which `other` or `stray_line` then
+ * shows. Comments, prose, dumps and bag attributes are dropped. The caller wipes `room`. */
+KL_MUST_USE bool kl_pem_extract(struct kl_bytes file, char *room, struct kl_pem *out);
 
 #endif

@@ -61,8 +61,8 @@ int kl_curve_nid(uint32_t curve);
 bool kl_rsa_bits_fit(uint32_t bits);
 
 bool kl_text_holds(struct kl_bytes text, const char *words);
-/* Sets *text to the file's text without a byte-order mark. UTF-16 is converted to UTF-8 in *room.
- * Returns false if the file has a UTF-16 mark but is not valid UTF-16. */
+/* Sets *text to the file's text without a byte-order mark, in *room. PEM becomes plain lines, and
+ * other UTF-16 becomes UTF-8. Returns false if such UTF-16 is not valid. */
 KL_MUST_USE bool kl_text_plain(struct kl_bytes file, struct kl_buf *room, struct kl_bytes *text);
 
 /* ---- the parts of a file (pem.c) ---- */

@@ -25,8 +25,12 @@ bool kl_text_plain(struct kl_bytes file, struct kl_buf *room, struct kl_bytes *t
     if (kl_buf_grow(room, kl_text_room(file.len), &to) != KL_OK) {
         return false;
     }
-    text->ptr = to;
-    return kl_text_exact(file, (char *)to, &text->len);
+    /* A PEM file may be joined from parts in several encodings. */
+    if (file.len != 0) {
+        memcpy(to, file.ptr, file.len);
+    }
+    *text = kl_bytes_of(to, kl_pem_reduce(to, file.len));
+    return kl_text_holds(*text, "-----BEGIN ") || kl_text_exact(file, (char *)to, &text->len);
 }
 
 /* ---- PEM and DER ---- */
@@ -250,6 +254,30 @@ static bool is_pkcs12(struct kl_bytes der)
     return file != NULL;
 }
 
+/* Returns the reason why a binary file cannot be read, or NULL if its first bytes show none. */
+static const char *flaw_of_binary(struct kl_bytes file)
+{
+    enum { HEAD_LEN = 4, ASN1_ERROR = 0x80 };
+    const struct kl_bytes head = kl_bytes_of(file.ptr, HEAD_LEN);
+    const uint8_t *p = file.ptr;
+    int tag, class;
+    long len;
+
+    if (file.len < HEAD_LEN) {
+        return NULL;
+    }
+    if (kl_text_holds(head, "\xfe\xed\xfe\xed") || kl_text_holds(head, "\xce\xce\xce\xce")) {
+        return "the file is a Java key store; convert it with keytool -importkeystore "
+               "-srckeystore OLD -destkeystore NEW -deststoretype PKCS12, and import that as a "
+               "certificate";
+    }
+    /* A sequence of 128 bytes or more cannot be mistaken for text that starts with a 0. */
+    return p[0] == (V_ASN1_CONSTRUCTED | V_ASN1_SEQUENCE) && p[1] > 0x80 && p[1] <= 0x84 &&
+                   (ASN1_get_object(&p, &len, &tag, &class, (long)file.len) & ASN1_ERROR) != 0
+               ? "the DER or PKCS#12 file is cut off; copy it again, in binary mode"
+               : NULL;
+}
+
 /* Sets *flaw to the most specific reason why no key could be read. */
 static enum kl_status explain(struct kl_bytes text, bool pem, const struct reading *r,
                               struct kl_flaw *flaw)
@@ -293,6 +321,9 @@ static enum kl_status explain(struct kl_bytes text, bool pem, const struct readi
                            ? "the file must hold a private key, but it holds a public key"
                            : "the PEM file holds no private key");
     }
+    if (!pem && flaw_of_binary(text) != NULL) {
+        return kl_flaw(flaw, KL_INVALID_ARGUMENT, "key", "%s", flaw_of_binary(text));
+    }
     if (!pem && is_pkcs12(text)) {
         return kl_flaw(flaw, KL_INVALID_ARGUMENT, "key",
                        KL_NO_KEY "; this file is PKCS#12, so import it as a certificate");
@@ -332,9 +363,7 @@ static bool is_sound(const EVP_PKEY *evp)
         for (size_t i = 0; i < sizeof numbers / sizeof numbers[0]; i++) {
             sound = sound && !is_longer(evp, numbers[i], bits);
         }
-        /* Reject keys with more than two primes, because OpenSSL would test those primes too. */
-        sound = sound && !is_longer(evp, OSSL_PKEY_PARAM_RSA_E, 64) &&
-                !is_longer(evp, OSSL_PKEY_PARAM_RSA_FACTOR3, 0);
+        sound = sound && !is_longer(evp, OSSL_PKEY_PARAM_RSA_E, 64);
     }
     ctx = !sound ? NULL : EVP_PKEY_CTX_new_from_pkey(NULL, (EVP_PKEY *)(uintptr_t)evp, NULL);
     sound = ctx != NULL && EVP_PKEY_check(ctx) == 1;
@@ -348,6 +377,11 @@ enum kl_status kl_pkey_take_sound(EVP_PKEY *evp, struct kl_pkey **out, struct kl
     enum kl_status st = kl_pkey_take(evp, &key, flaw);
 
     st = st == KL_OK ? kl_curve_allowed(key->part->curve, flaw) : st;
+    /* This also keeps OpenSSL from testing further primes of any length. */
+    if (st == KL_OK && is_longer(key->evp, OSSL_PKEY_PARAM_RSA_FACTOR3, 0)) {
+        st = kl_flaw(flaw, KL_INVALID_ARGUMENT, "key",
+                     "RSA keys with more than two primes are not supported; create a key with two");
+    }
     if (st == KL_OK && !is_sound(key->evp)) {
         st = kl_flaw(flaw, KL_INVALID_ARGUMENT, "key",
                      kl_fips_only() ? "the key is damaged, or " KL_FIPS_FORBIDS
@@ -376,9 +410,7 @@ static enum kl_status read_file(struct kl_bytes text, const char *given, bool al
         r.evp = read_der(text, &r);
     }
     if (r.evp == NULL) {
-        return st == KL_INVALID_ARGUMENT && strcmp(flaw->field, KL_FIELD_REST) == 0
-                   ? st
-                   : explain(text, pem, &r, flaw);
+        return st == KL_OK || st == KL_NOT_FOUND ? explain(text, pem, &r, flaw) : st;
     }
     if (st == KL_OK && r.trailing) {
         st = kl_flaw(flaw, KL_INVALID_ARGUMENT, KL_FIELD_REST,

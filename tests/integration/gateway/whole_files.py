@@ -108,6 +108,14 @@ def certificate_imports(c):
         (own + openssl("req -new -key shop.key -subj /CN=shop"), "(CERTIFICATE REQUEST) would not be stored"),
         (own + der(c["issuing"]), "binary data"),
         (own + c["issuing"][:200], "damaged"),
+        (own + c["issuing"][1:], "damaged PEM block"),
+        (own + c["issuing"].replace(b"-----", "\u2014\u2013".encode()), "damaged PEM block"),
+        (own + base64.encodebytes(der(c["issuing"])), "base64 outside a block"),
+        (own + der(c["issuing"]) + b"\xff\xfe", "binary data"),
+        (own + bytes.fromhex("308204a40201000282010100c5"), "binary data"),  # The start of an RSA key in PKCS#1.
+        (key("www") + c["backwards"], "does not end after it begins"),
+        (pkcs12(own)[:-9], "cut off"),
+        (bytes.fromhex("feedfeed00000002"), "Java key store"),
         (pkcs12(own, c["shop"]), "(CN=shop,"),
         (pkcs12(own) + der(c["issuing"]), "other data after its PKCS#12 part"),
         (key_store(pkcs12(own), pkcs12(key("shop"), c["shop"])), "a second private key"),
@@ -118,6 +126,10 @@ def certificate_imports(c):
     for data, stored in (
         (b"# -----BEGIN is next\n" + openssl("ecparam -name prime256v1") + own + public + own, 1),
         (own + openssl("ec -in www.key"), 1),
+        (b"Copy -----BEGIN CERTIFICATE----- to -----END CERTIFICATE-----\n" + own, 1),
+        (openssl("pkey -text -in www.key") + openssl("x509 -text -fingerprint -sha512", c["www"]), 1),
+        (own + c["issuing"].decode().replace("\n", "\r\n").encode("utf-16le"), 2),
+        (("\u041a\u043b\u044e\u0447\n" + own.decode()).encode("utf-16") + c["issuing"], 2),
         (c["cross"] + c["root"] + own + c["other"] + c["issuing"], 5),
         (own + pkcs7(c["issuing"]) + pkcs7(c["root"]), 3),
         (own + openssl("x509 -trustout -addtrust serverAuth", c["issuing"]), 2),
@@ -163,7 +175,8 @@ def key_imports(c):
     ):
         kluis("key import --name bare --pem-file input", code=7, says=says, data=data)
     assert not ask("team.vault", "GET", "/keys/bare").ok
-    for data in bare + b"\n", openssl("pkey -pubout -in www.key") + key("www") * 2:
+    public = openssl("pkey -pubout -in www.key")
+    for data in bare + b"\n", public + openssl("ec -conv_form compressed -in www.key"), public + key("www") * 2:
         kluis("key import --name bare --pem-file input", data=data)
     for more, operations in (
         ({"use": "enc"}, ["encrypt", "decrypt", "wrapKey", "unwrapKey"]),
@@ -320,7 +333,8 @@ def main():
     c = {name: sign(*how).encode() for name, how in {
         "other": ("other", "other"), "cross": ("root", "other"), "root": ("root", "root"),
         "issuing": ("issuing", "root"), "expired": ("www", "issuing", LEAF, (-9, -2)),
-        "www": ("www", "issuing", LEAF), "shop": ("shop", "issuing", LEAF)}.items()}
+        "backwards": ("www", "issuing", LEAF, (2, -2)), "www": ("www", "issuing", LEAF),
+        "shop": ("shop", "issuing", LEAF)}.items()}
     certificate_imports(c)
     merges(c)
     key_imports(c)

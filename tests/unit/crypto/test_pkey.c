@@ -252,6 +252,7 @@ TEST(pkey, files_that_are_no_key)
         {"openssl genrsa 1024 2>/dev/null", "key", "1024"},
         {"openssl genrsa 2048 2>/dev/null | head -n 10", "key", "damaged"},
         {"openssl ecparam -name secp224r1 -genkey -noout", "key", "curve"},
+        {"openssl genrsa -primes 3 2048 2>/dev/null", "key", "two primes"},
         {"echo hello", "key", "JWK, PEM or DER"},
         {"echo '-----BEGIN OPENSSH PRIVATE KEY-----'; echo b3BlbnNzaA==; "
          "echo '-----END OPENSSH PRIVATE KEY-----'",
