@@ -228,7 +228,15 @@ static enum kl_status profile_line(const struct source *from, const char *path, 
     line = trim(line);
     for (size_t i = 0; i < KEYS_N; i++) {
         if (strcmp(line, keys[i]) == 0) {
+            const char *before = f->said[i];
+
             f->said[i] = kl_text_setting(eq + 1);
+            if (before != NULL && strcmp(before, f->said[i]) != 0) {
+                return complain(
+                    from, KL_INVALID_ARGUMENT,
+                    "%s:%u: an earlier line sets %s to another value; remove one of them%s", path,
+                    number, keys[i], i == KEY_VAULT ? " (\"#+ vault\" is not a comment)" : "");
+            }
             return has_quote(f->said[i]) ||
                            (i == KEY_ENDPOINT && strpbrk(f->said[i], "\"'") != NULL)
                        ? complain(from, KL_INVALID_ARGUMENT,

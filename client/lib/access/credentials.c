@@ -151,15 +151,19 @@ static int no_password(char *out, int size, int writing, void *encrypted)
     return -1;
 }
 
-/* Returns false if the PEM file has a certificate that does not belong to the private key. */
+/* Returns false if the PEM file has certificates, and none of them belongs to the private key. */
 static bool fits(BIO *pem, EVP_PKEY *key)
 {
-    bool encrypted = false;
-    X509 *x = BIO_seek(pem, 0) == 0 ? PEM_read_bio_X509(pem, NULL, no_password, &encrypted) : NULL;
-    const bool ok = x == NULL || X509_check_private_key(x, key) == 1;
+    bool encrypted = false, any = false, found = false;
+    X509 *x;
 
-    X509_free(x);
-    return ok;
+    (void)BIO_seek(pem, 0);
+    while (!found && (x = PEM_read_bio_X509(pem, NULL, no_password, &encrypted)) != NULL) {
+        any = true;
+        found = X509_check_private_key(x, key) == 1;
+        X509_free(x);
+    }
+    return found || !any;
 }
 
 static bool is_p256(const EVP_PKEY *key)

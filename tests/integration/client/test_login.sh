@@ -139,6 +139,21 @@ fails 7 'only a client secret' kluis principal create -n temp --kind user --expi
 fails 7 'only a client secret' kluis principal create -n temp --no-secret --expires 2035-01-02
 fails 8 'no private key' kluis login --service-principal -u "$(field appId app)" --certificate crt
 fails 7 'has no certificate' kluis principal credential add --id "$(field appId app)" --certificate key
+# The service's own certificate is taken from a chain in any order, and no other is dropped.
+openssl req -x509 -newkey EC -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=leaf -CA crt -CAkey key \
+    -keyout leaf.key -out leaf.crt 2>/dev/null
+cat crt leaf.crt leaf.key >chain
+chained=$(kluis principal create -n chained --no-secret --query appId -o tsv)
+kluis principal credential add --id "$chained" --certificate chain -o none
+KLUIS_CLIENT_ID=$chained KLUIS_CLIENT_CERTIFICATE_FILE=chain is chained kluis whoami --query name
+fails 5 'signature is wrong' kluis login --service-principal -u "$chained" --certificate both
+for form in PEM DER; do
+    for file in crt "$KLUIS_CA_FILE"; do openssl x509 -in "$file" -outform $form; done >two
+    fails 7 'not one chain' kluis principal credential add --id "$chained" --certificate two
+done
+{ cat crt; tail -n +2 leaf.crt; } >two
+fails 7 'damaged PEM block' kluis principal credential add --id "$chained" --certificate two
+kluis principal delete --id "$chained"
 old=$(kluis principal show --id "$(field appId app)" --query "credentials[?kind=='secret'].keyId | [0]" -o tsv)
 kluis principal credential remove --id "$(field appId app)" --key-id "$old" -o none
 fails 5 'the client id or the secret is wrong' as app kluis whoami
@@ -202,6 +217,8 @@ printf 'correct horse battery\0\0\0' >padded
 XDG_CONFIG_HOME=$dir/saved kluis login -u ann@example.org --password-file padded -o none
 echo "ca_file = \"$KLUIS_CA_FILE" >profile
 fails 2 'profile:1: the value of ca_file has stray quotes' kluis whoami --profile profile
+printf '#+ vault = team\noutput = json\noutput = json\nvault = other\n' >profile
+fails 2 'profile:4: an earlier line sets vault' kluis whoami --profile profile
 { echo '# mine'; echo 'output = json' | wide; } >profile
 fails 8 'mixes UTF-8 with UTF-16' kluis whoami --profile profile
 KLUIS_TOKEN=$(cr <"$token") fails 2 'contains a carriage return' kluis whoami
