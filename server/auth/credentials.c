@@ -110,15 +110,19 @@ bool kl_password_compose(struct kl_bytes password, struct kl_password *out)
     /* These calls use this buffer, whereas utf8proc_NFC() would leave copies on the heap. The
      * extra element is for the NUL that utf8proc_reencode() appends. */
     utf8proc_int32_t points[POINTS_MAX + 1];
-    utf8proc_ssize_t n = password.len > KL_PASSWORD_MAX
-                             ? -1
-                             : utf8proc_decompose(password.ptr, (utf8proc_ssize_t)password.len,
-                                                  points, POINTS_MAX, (utf8proc_option_t)NFC);
+    utf8proc_ssize_t n =
+        password.len > KL_PASSWORD_MAX
+            ? -1
+            : utf8proc_decompose(password.ptr, (utf8proc_ssize_t)password.len, points, POINTS_MAX,
+                                 (utf8proc_option_t)(NFC | UTF8PROC_IGNORE));
     bool ok = n >= 0 && n <= POINTS_MAX;
 
     for (utf8proc_ssize_t i = 0; ok && i < n; i++) {
-        ok = utf8proc_category(points[i]) != UTF8PROC_CATEGORY_CC && points[i] != 0xfeff &&
-             points[i] != 0xfffd;
+        const utf8proc_category_t kind = utf8proc_category(points[i]);
+
+        ok = kind != UTF8PROC_CATEGORY_CC && kind != UTF8PROC_CATEGORY_ZL &&
+             kind != UTF8PROC_CATEGORY_ZP && points[i] != 0xfffd;
+        points[i] = kind == UTF8PROC_CATEGORY_ZS ? ' ' : points[i];
     }
     n = ok ? utf8proc_reencode(points, n, (utf8proc_option_t)NFC) : -1;
     ok = n >= 0 && n <= KL_PASSWORD_MAX;

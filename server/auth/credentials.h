@@ -46,8 +46,9 @@ struct kl_password {
     uint8_t bytes[KL_PASSWORD_MAX];
     size_t len;
 };
-/* Composes a password. Returns false unless it is UTF-8 text of at most KL_PASSWORD_MAX bytes in
- * both forms, without control characters, byte order marks or replacement characters. */
+/* Composes a password, drops its invisible characters, and makes each kind of space a plain one.
+ * Returns false unless it is UTF-8 text of at most KL_PASSWORD_MAX bytes in both forms, without
+ * control characters, line separators or replacement characters. */
 KL_MUST_USE bool kl_password_compose(struct kl_bytes password, struct kl_password *out);
 
 /* Hashes a password with scrypt (RFC 7914), which takes 60 to 150 ms and 32 MiB, and appends the

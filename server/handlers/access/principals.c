@@ -243,16 +243,22 @@ static enum kl_status make_password(struct kl_call *call, const char *password,
     struct kl_password composed = {.len = 0};
     uint8_t salt[16];
     uint32_t level = KL_LEVEL_1;
-    struct kl_bytes hashed;
     enum kl_status st = compose_password(call, password, &composed);
 
     st = st == KL_OK ? kl_call_level(call, &level) : st;
     /* A node of an earlier release checks a login's password only as it is given. */
-    hashed =
-        level >= KL_LEVEL_20 ? kl_bytes_of(composed.bytes, composed.len) : kl_bytes_str(password);
+    if (st == KL_OK && level < KL_LEVEL_20 &&
+        (composed.len != strlen(password) ||
+         CRYPTO_memcmp(composed.bytes, password, composed.len) != 0)) {
+        st = kl_call_field(
+            call, KL_INVALID_ARGUMENT, "password",
+            "below feature level 20, a password with invisible characters, special "
+            "spaces or decomposed accents could not be typed; type it instead of pasting it");
+    }
     st = st == KL_OK ? call->entropy->fill(call->entropy->ctx, salt, sizeof salt) : st;
     st = st == KL_OK && kl_fips_only() ? kl_call_needs_level(call, KL_LEVEL_19) : st;
-    st = st == KL_OK ? kl_password_hash(salt, hashed, verifier) : st;
+    st = st == KL_OK ? kl_password_hash(salt, kl_bytes_of(composed.bytes, composed.len), verifier)
+                     : st;
     kl_wipe(&composed, sizeof composed);
     st = st == KL_OK
              ? kl_uuid_derive("kluis credential", kl_bytes_of(call->request_id, KL_ID_LEN), id)

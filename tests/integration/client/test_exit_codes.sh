@@ -86,7 +86,7 @@ log_in() { printf '%b\n' "$2" | env -u KLUIS_TOKEN_FILE kluis login -u "$1" --pa
 composed='gr\xc3\xbcne Birnen im Mai' decomposed='gru\xcc\x88ne Birnen im Mai'
 refused 7 'UTF-8' create ann 'gr\xfcne Birnen im Mai'
 refused 7 'control character' create ann 'gruene Birnen\tim Mai'
-create ann "$decomposed"
+create ann "$decomposed\xe2\x80\x8b" # with a zero-width space
 log_in ann "$composed"
 log_in ann "$decomposed"
 

@@ -163,14 +163,20 @@ TEST(passwords, hash_and_check)
 TEST(passwords, composed_and_stored_forms)
 {
     static const char composed[] = "gr\xc3\xbcne Birnen", decomposed[] = "gru\xcc\x88ne Birnen";
-    static const char *const stored[] = {decomposed, "gr\xfcne Birnen"};
+    static const char *const stored[] = {"gru\xcc\x88ne\xc2\xa0Zwiebeln", "gr\xfcne Birnen"};
     static const char *const no_text[] = {
-        "gr\xfcne", "a\tb", "a\r", "\xef\xbb\xbfz", "\xef\xbf\xbd", "\xed\xa0\x80", "\xc2\x85"};
+        "gr\xfcne", "a\tb", "a\r", "\xe2\x80\xa8z", "\xef\xbf\xbd", "\xed\xa0\x80", "\xc2\x85"};
     const uint8_t salt[16] = {1};
     struct kl_buf verifier = KL_BUF(128);
     struct kl_password made;
 
     CHECK(kl_password_compose(kl_bytes_str(decomposed), &made));
+    CHECK(kl_bytes_eq(kl_bytes_of(made.bytes, made.len), kl_bytes_str(composed)));
+    /* A direction mark, a soft hyphen, a no-break space and a zero-width space. */
+    CHECK(kl_password_compose(kl_bytes_str("\xe2\x80\x8e"
+                                           "gru\xc2\xad\xcc\x88ne\xc2\xa0"
+                                           "Birnen\xe2\x80\x8b"),
+                              &made));
     CHECK(kl_bytes_eq(kl_bytes_of(made.bytes, made.len), kl_bytes_str(composed)));
     CHECK_OK(kl_password_hash(salt, kl_bytes_str(composed), &verifier));
     CHECK(is_right(kl_buf_bytes(&verifier), decomposed));

@@ -1,5 +1,6 @@
 /* Tests how users change their own password. */
 #include "server/auth/login_throttle.h"
+#include "server/core/level.h"
 #include "tests/unit/rpc/fixtures/delayed.h"
 #include "tests/unit/rpc/fixtures/people.h"
 
@@ -142,4 +143,22 @@ TEST(password, a_reset_between_plan_and_apply_wins)
     expect(fix_wait(change), KL_INVALID_ARGUMENT, "current_password");
     CHECK_OK(log_in(&s, reset.password));
     fix_free(s.f);
+}
+
+/* Nodes of the release before level 20 would accept such a password only in one of its forms. */
+TEST(password, composing_needs_level_20)
+{
+    static const char create[] = "/kluis.v1.Principals/Create";
+    Kluis__V1__PrincipalCreateRequest req = KLUIS__V1__PRINCIPAL_CREATE_REQUEST__INIT;
+    struct fix *f = fix_new(1);
+
+    fix_raise(f, 0, KL_LEVEL_19);
+    fix_raise(f, 1, KL_LEVEL_19);
+    req.name = TEXT("ann");
+    req.kind = TEXT("user");
+    req.password = TEXT("gru\xcc\x88ne Birnen im Mai");
+    check_call(f, create, &req.base, KL_INVALID_ARGUMENT, "password", NULL);
+    req.password = TEXT("gr\xc3\xbcne Birnen im Mai");
+    CHECK_OK(call_status(f, create, &req.base));
+    fix_free(f);
 }
