@@ -11,7 +11,7 @@
  * parser cannot mistake part of a value for a variable. It quotes values so that a shell can source
  * the file without running commands.
  */
-#include "client/cli/bulk/items.h"
+#include "client/cli/bulk/formats.h"
 #include "client/cli/util/util.h"
 #include "common/text.h"
 
@@ -95,22 +95,25 @@ static const char *read_quoted(struct reader *r)
                : doubt;
 }
 
-/* Returns true if an unquoted value looks like base64 that was wrapped at 64 or 76 columns. The
- * padded second line would otherwise be parsed as NAME=, truncating the value and exposing its end
- * as a name. A line of only capitals before one = is taken as an empty variable. */
-static bool is_wrapped(const char *value)
+const char *kl_cli_wrapped_doubt(const char *value)
 {
     const size_t width = strspn(value, KL_CLI_ALPHANUMERIC "+/");
     const char *rest = value + width;
     size_t n, padding;
 
-    if ((width != 64 && width != 76) || !kl_cli_skip(&rest, "\n")) {
-        return false;
+    if ((width != 64 && width != 76) || strspn(value, "0123456789abcdefABCDEF") == width ||
+        !kl_cli_skip(&rest, "\n")) {
+        return NULL;
     }
     n = strspn(rest, KL_CLI_ALPHANUMERIC "+/");
     padding = strspn(rest + n, "=");
+    /* One = ends an empty variable, if the name has only capitals or a last character that base64
+     * never has there. */
     return (n + padding) % 4 == 0 && strchr("\n", rest[n + padding]) != NULL &&
-           (padding == 2 || (padding == 1 && strspn(rest, CAPITALS) < n));
+                   (padding == 2 || (padding == 1 && strspn(rest, CAPITALS) < n &&
+                                     strchr("AEIMQUYcgkosw048", rest[n - 1]) != NULL))
+               ? "the base64 value seems to continue on the next line; join the lines"
+               : NULL;
 }
 
 /* Returns true if the text begins with NAME=, and is not the padded end of base64. */
@@ -122,8 +125,18 @@ static bool is_assignment(const char *p)
            (strchr("=\n" BLANKS, p[n + 1]) == NULL || strspn(p, CAPITALS "0123456789_") == n);
 }
 
+/* Returns true if the value is like that of A=1;B=2 or A=1&&B=2. A connection string has a = or :
+ * before its first semicolon, or names that are not in capitals. */
+static bool is_chained(const char *value, const char *end)
+{
+    const char *p = value + strcspn(value, ";&=:\n");
+
+    return p < end && (kl_cli_skip(&p, ";") || kl_cli_skip(&p, "&&")) && strspn(p, CAPITALS) != 0 &&
+           p[strspn(p, CAPITALS "0123456789_")] == '=';
+}
+
 /* Returns true if a shell would end the unquoted value before `end`. Without "export", this counts
- * only if an assignment follows a blank, and not in a connection string such as "A=a;User Id=b". */
+ * only if an assignment follows, and not in a connection string such as "A=a;User Id=b". */
 static bool has_more(const struct reader *r, const char *value, const char *end)
 {
     bool pair = false, equals = false, connection = false;
@@ -132,21 +145,21 @@ static bool has_more(const struct reader *r, const char *value, const char *end)
     for (const char *p = r->tight != NULL && value != end ? r->tight : value; p < end; p++) {
         const bool blank = strchr(BLANKS, *p) != NULL;
 
-        if (r->exported && r->tight != NULL && (blank || *p == ';')) {
+        if (r->exported && r->tight != NULL && (blank || *p == ';' || strncmp(p, "&&", 2) == 0)) {
             return true;
         }
         equals |= *p == '=';
         connection |= equals && *p == ';';
         pair |= blank && is_assignment(p + 1);
     }
-    return pair && !connection;
+    return (pair && !connection) || is_chained(value, end);
 }
 
 static const char *read_bare(struct reader *r)
 {
     static const char *const curly[] = {"\xe2\x80\x98", "\xe2\x80\x9c", "\xe2\x80\x9d",
                                         "\xe2\x80\x9e"};
-    const char *from = r->p, *doubt = NULL;
+    const char *from = r->p, *doubt = kl_cli_wrapped_doubt(from);
     size_t n = 0;
 
     for (size_t i = 0; i < sizeof curly / sizeof curly[0]; i++) {
@@ -154,9 +167,8 @@ static const char *read_bare(struct reader *r)
             return "the value begins with a typographic quote; use plain ASCII quotes";
         }
     }
-    if (is_wrapped(from)) {
-        return "the base64 value seems to continue on the next line; put the whole value between "
-               "quotes";
+    if (doubt != NULL) {
+        return doubt;
     }
     for (; strchr("\n", *r->p) == NULL && (*r->p != '#' || strchr(BLANKS, r->p[-1]) == NULL);
          r->p++) {
@@ -164,7 +176,8 @@ static const char *read_bare(struct reader *r)
         doubt = doubt == NULL ? doubt_at(r->p, 0) : doubt;
     }
     if (has_more(r, from, from + n)) {
-        return "a shell would end the value at a blank or semicolon; put each variable on its own "
+        return "a shell would end the value at a blank, semicolon or &&; put each variable on its "
+               "own "
                "line, or the whole value between quotes";
     }
     if (r->dotted && *r->p == '#') {

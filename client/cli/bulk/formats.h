@@ -54,6 +54,12 @@ int kl_cli_yaml_load(struct kl_cli *cli, const char *path, const char *text, jso
 int kl_cli_yaml_read(struct kl_cli *cli, const char *path, const char *text,
                      struct kl_cli_items *items);
 
+/* ---- dotenv.c ---- */
+/* Returns an error message if the text at an unquoted value looks like base64 that was wrapped at 64
+ * or 76 columns, or else NULL. The padded second line would be parsed as NAME=, which truncates the
+ * value and exposes its end as a name. */
+const char *kl_cli_wrapped_doubt(const char *value);
+
 /* ---- properties.c ---- */
 int kl_cli_properties_read(struct kl_cli *cli, const char *path, const char *text,
                            struct kl_cli_items *items);

@@ -67,7 +67,7 @@ static const char *read_escape(struct kl_cli *cli, struct reader *r)
 static const char *read_value(struct kl_cli *cli, struct reader *r)
 {
     const char *from = r->p;
-    const char *wrong = NULL;
+    const char *wrong = kl_cli_wrapped_doubt(from);
 
     while (wrong == NULL && strchr("\n", *r->p) == NULL) {
         if (*r->p == '\\') {

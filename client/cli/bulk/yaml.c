@@ -6,6 +6,7 @@
 #include "client/cli/bulk/formats.h"
 #include "client/cli/util/util.h"
 #include "common/alloc.h"
+#include "common/text.h"
 
 #include <yaml.h>
 
@@ -143,12 +144,16 @@ static const char *take_event(struct builder *b, const yaml_event_t *event)
 
 static int load(struct kl_cli *cli, const char *path, const char *text, json_t *lines, json_t **out)
 {
-    struct builder b = {.open = {kl_cli_must(json_array())}, .lines = lines, .at = text};
+    struct builder b = {.open = {kl_cli_must(json_array())}, .lines = lines};
     yaml_parser_t parser;
     const char *wrong = NULL;
     size_t line = 0;
     bool ended = false;
 
+    /* libyaml would skip a further mark without counting it. */
+    while (kl_cli_skip(&text, KL_BYTE_ORDER_MARK)) {
+    }
+    b.at = text;
     (void)kl_cli_must(yaml_parser_initialize(&parser) ? &parser : NULL);
     yaml_parser_set_input_string(&parser, (const unsigned char *)text, strlen(text));
     while (!ended && wrong == NULL) {

@@ -4,11 +4,13 @@
 #include "client/cli/bulk/items.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
+#include "common/text.h"
 
 #include <unistd.h>
 
 #define COUNT(array) (sizeof(array) / sizeof(array)[0])
-#define LINE_OF_64   "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
+#define LINE_OF_64   "0123456789abcdefGHIJKLMNOPqrstuv0123456789abcdefGHIJKLMNOPqrstuv"
+#define HEX_OF_64    "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
 
 struct desk {
     struct kl_cli_world world;
@@ -117,7 +119,7 @@ TEST(items, files_that_are_refused)
         {"A='hunter's'", "follows the closing quote"},
         {"A=\"hunter\"#2\"", "follows the closing quote"},
         {"A=" LINE_OF_64 "\nhunter==", "f:1: A: the base64 value seems to continue"},
-        {"A=" LINE_OF_64 "0123456789+/\nhunter2=\n", "base64"},
+        {"A=" LINE_OF_64 "0123456789+/\nhunter0=\n", "base64"},
         {"A=\"C:\\hunter\\new\"", "backslashes"},
         {"A=\xe2\x80\x9chunter\xe2\x80\x9d", "typographic"},
         {"A=hunter\xc2\xa0", "no-break"},
@@ -180,6 +182,9 @@ TEST(items, other_readers)
         {"A=hunter b=2", "its own line"},
         {"A = hunter B=", "its own line"},
         {"A=hunter; B=2", "its own line"},
+        {"A=hunter;B=2", "its own line"},
+        {"A=hunter&&B_2=2", "its own line"},
+        {"export A=hunter&&b=2", "its own line"},
         {"db.pass=hunter #1", "--format properties"},
     };
     static const char *const accepted[][2] = {
@@ -192,6 +197,11 @@ TEST(items, other_readers)
         {"A=Basic dXNlcjI=", "Basic dXNlcjI="},
         {"A=-Xmx1g -Dport=1", "-Xmx1g -Dport=1"},
         {"A=Data Source=db;User ID=u", "Data Source=db;User ID=u"},
+        {"A=DSN=db;UID=u", "DSN=db;UID=u"},
+        {"A=jdbc:h2:mem:db;MODE=MySQL", "jdbc:h2:mem:db;MODE=MySQL"},
+        {"A=db;port=1 # a;B=2", "db;port=1"},
+        {"A=" HEX_OF_64 "\npws=", HEX_OF_64},
+        {"A=" LINE_OF_64 "\nurl=", LINE_OF_64},
         {"A=" LINE_OF_64 "\nENV=", LINE_OF_64},
         {"A=" LINE_OF_64 "\nenv=1", LINE_OF_64},
         {"A=" LINE_OF_64 "\n\nenv=", LINE_OF_64},
@@ -338,15 +348,17 @@ TEST(items, variables)
  * the cluster reports the error. */
 TEST(items, pem)
 {
-    static const char want[] = "-----BEGIN X-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: "
-                               "A-1,0F\n\nAAnn/w==\n-----END X-----\n";
+    static const char want[] =
+        "-----BEGIN X-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: A-1,0F\n\n" LINE_OF_64
+        "\nAAnn/w==\n-----END X-----\n";
     static const char *const cases[] = {
         want,
-        "Title\r -----BEGIN X-----\r\r Proc-Type: 4,ENCRYPTED\r DEK-Info: A-1,0F\r AA\r\rnn/w==\r "
-        "-----END X-----",
-        "-----BEGIN X----- Proc-Type: 4,ENCRYPTED DEK-Info: A-1,0F AA nn/w== -----END X-----",
-        "K=\"-----BEGIN X-----\\nProc-Type: 4,ENCRYPTED\\nDEK-Info: "
-        "A-1,0F\\nAA\\nnn/w==\\n-----END X-----\"",
+        "Title\r -----BEGIN X-----\r\r Proc-Type: 4,ENCRYPTED\r DEK-Info: A-1,0F\r " LINE_OF_64
+        "AA\r\rnn/w==\r -----END X-----",
+        "-----BEGIN X----- Proc-Type: 4,ENCRYPTED DEK-Info: A-1,0F " LINE_OF_64
+        " AA nn/w== -----END X-----",
+        "K=\"-----BEGIN X-----\\nProc-Type: 4,ENCRYPTED\\nDEK-Info: A-1,0F\\n" LINE_OF_64
+        "AA\\nnn/w==\\n-----END X-----\"",
     };
     const struct kl_bytes cut = kl_bytes_of(want, sizeof want - 4);
     struct desk *d = desk_new();
@@ -369,6 +381,37 @@ TEST(items, pem)
         kl_cli_add(&d->out, parts[1].ptr, parts[1].len);
         CHECK(kl_bytes_eq(kl_cli_saved_pem(&d->cli, kl_buf_bytes(&d->out)),
                           kl_bytes_str(kl_cli_format(&d->cli, "%s%s", want, want))));
+    }
+    desk_free(d);
+}
+
+/* The text around the blocks is dropped only if it cannot be a key or a certificate. */
+TEST(items, text_outside_pem_blocks)
+{
+    static const char block[] = "-----BEGIN X-----\nAAAA\n-----END X-----\n";
+    static const struct {
+        const char *text;
+        unsigned stray_line;
+    } cases[] = {
+        {"Copy -----BEGIN X----- to -----END X-----\nIt starts with -----BEGIN X-----\n", 0},
+        {" # -----BEGIN X-----\n# " LINE_OF_64 "\n#-----END X-----\n", 0},
+        {"sha256:" HEX_OF_64 "\n    friendlyName: \x04\x1f\xe9\x06\n", 0},
+        {"\n" LINE_OF_64 "\n", 5},
+        {"----BEGIN X-----\nAAAA\n-----END X-----\n", 6},
+        {"-----BEGIN X-----\nAAAA\n", 4},
+        {"b: \"-----BEGIN X-----\\nMII\\u002B\\n-----END X-----\"\n", 4},
+    };
+    struct desk *d = desk_new();
+
+    for (size_t i = 0; i < COUNT(cases); i++) {
+        const struct kl_bytes file =
+            kl_bytes_str(kl_cli_format(&d->cli, "%s%s%s", block, cases[i].text, block));
+        struct kl_pem pem;
+        const bool whole = kl_pem_extract(file, kl_cli_alloc(&d->cli, kl_pem_room(file.len)), &pem);
+
+        CHECK_EQ(pem.stray_line, cases[i].stray_line);
+        CHECK_EQ(whole, cases[i].stray_line == 0);
+        CHECK(whole ? pem.n == 2 : kl_cli_saved_pem(&d->cli, file).ptr == file.ptr);
     }
     desk_free(d);
 }
