@@ -12,7 +12,7 @@
 #define UNKNOWN "write it like 2026-01-02T14:05:06Z or 2026-01-02 14:05:06+01:00"
 #define NO_ZONE "it has no zone; add Z for UTC, or an offset such as +01:00"
 
-enum { DAY_S = 86400, TEXT_MAX = 64 };
+enum { DAY_S = 86400, TEXT_MAX = 80 };
 
 enum field {
     YEAR = 1 << 0,
@@ -78,6 +78,7 @@ static bool skip(const char **p, const char *one_of)
 static bool read_offset(struct fields *f, const char *p)
 {
     const int sign = *p == '-' ? -1 : 1;
+    const long before_s = f->offset_s;
     int hours = 0, minutes = 0;
 
     if (!skip(&p, "Zz") && (!skip(&p, "+-") || !number(&p, 2, 2, &hours) ||
@@ -85,10 +86,21 @@ static bool read_offset(struct fields *f, const char *p)
         return false;
     }
     f->offset_s = sign * (hours * 3600L + minutes * 60L);
-    return *p == '\0' && hours <= 23 && minutes <= 59 && give(f, OFFSET);
+    /* Go prints the offset twice if the zone has no name. */
+    return *p == '\0' && hours <= 23 && minutes <= 59 &&
+           (give(f, OFFSET) || f->offset_s == before_s);
 }
 
-/* Reads a time of day, and the offset if one follows directly. */
+static bool read_half_day(struct fields *f, const char *word)
+{
+    if (strcasecmp(word, "AM") != 0 && strcasecmp(word, "PM") != 0) {
+        return false;
+    }
+    f->pm = strcasecmp(word, "PM") == 0;
+    return give(f, HALF_DAY);
+}
+
+/* Reads a time of day, and an offset, AM or PM that follows directly. */
 static bool read_clock(struct fields *f, const char *p)
 {
     int *const units[] = {&f->tm.tm_hour, &f->tm.tm_min, &f->tm.tm_sec};
@@ -109,7 +121,7 @@ static bool read_clock(struct fields *f, const char *p)
         }
         f->unit_ms = 1;
     }
-    return give(f, CLOCK) && (*p == '\0' || read_offset(f, p));
+    return give(f, CLOCK) && (*p == '\0' || read_half_day(f, p) || read_offset(f, p));
 }
 
 static bool read_date(struct fields *f, const char *p)
@@ -142,9 +154,9 @@ static bool read_name(struct fields *f, const char *word)
         f->weekday = tm.tm_wday;
         return give(f, WEEKDAY);
     }
-    if (strcasecmp(word, "AM") == 0 || strcasecmp(word, "PM") == 0) {
-        f->pm = strcasecmp(word, "PM") == 0;
-        return give(f, HALF_DAY);
+    /* Go appends the reading of its monotonic clock. */
+    if (read_half_day(f, word) || strncmp(word, "m=+", 3) == 0) {
+        return true;
     }
     f->zone_name = word;
     return word[strspn(word, "ABCDEFGHIJKLMNOPQRSTUVWXYZ")] == '\0' && give(f, ZONE_NAME);
@@ -169,7 +181,7 @@ static bool read_word(struct fields *f, const char *word)
         f->tm.tm_year -= 1900;
         return give(f, YEAR);
     }
-    if (n <= 2 && word[n] == '\0' && (f->given & DAY) == 0) {
+    if (n <= 2 && (word[n] == '\0' || strcmp(word + n, ",") == 0) && (f->given & DAY) == 0) {
         return number(&word, 1, 2, &f->tm.tm_mday) && give(f, DAY);
     }
     return read_clock(f, word);
@@ -300,6 +312,11 @@ const char *kl_user_time_read(const char *text, uint64_t now_ms, struct kl_user_
     const char *why;
     int64_t read_s = 0, at_s;
 
+    if (n == strlen("2026010214") && strspn(text, DIGITS) == n &&
+        matches(text, "20%y%m%d%H", &(struct tm){0})) {
+        return "it could be a date with an hour, or Unix seconds; write it like 2026-01-02T14:00Z, "
+               "or put @ before the seconds";
+    }
     if (read_unix_time(text + (text[0] == '@'), out)) {
         return NULL;
     }

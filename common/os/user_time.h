@@ -16,7 +16,8 @@ struct kl_user_time {
  *   2026-01-02 14:05:06+01            databases; a space may precede the zone
  *   Fri Jan  2 02:05:06 PM CET 2026   date, openssl and git, in English and in any order
  *   20260102T140506Z                  the name of a backup
- *   1767362706, 1767362706789         Unix seconds or milliseconds, optionally after @
+ *   1767362706, 1767362706789         Unix seconds or milliseconds, after @ if they look like
+ *                                     a date with an hour, such as 2030010214
  *
  * A zone is Z, UTC, GMT, an offset, or the name of the local zone. A remark in parentheses after Z
  * is ignored, because kluis prints one.
