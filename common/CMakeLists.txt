@@ -1,6 +1,6 @@
 kluis_library(kl_common
   alloc.c arena.c base64.c batch.c buf.c fips.c host_names.c ip.c key_types.c names.c pkce.c proxies.c reason.c status.c
-  distance.c text.c
+  distance.c leaf.c text.c
   formats/archive_segment.c formats/chain.c formats/frame.c formats/recovery_file.c)
 target_link_libraries(kl_common PUBLIC PkgConfig::PROTOBUF_C OpenSSL::Crypto)
 

@@ -7,12 +7,9 @@
 #include "client/cli/output/output.h"
 #include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
+#include "common/leaf.h"
 #include "common/names.h"
-#include "common/text.h"
 
-#include <openssl/err.h>
-#include <openssl/pem.h>
-#include <openssl/x509v3.h>
 #include <stddef.h>
 #include <string.h>
 #include <strings.h>
@@ -518,116 +515,32 @@ static int change_federated(struct kl_cli *cli, bool add)
     return code;
 }
 
-/* Adds the certificates that follow each other in DER, without duplicates. Returns false if the
- * data has anything else but padding. */
-static bool add_der(STACK_OF(X509) * certs, const uint8_t *p, const uint8_t *end)
-{
-    while (p < end) {
-        X509 *cert;
-
-        if (strchr(" \t\r\n", *p) != NULL) {
-            p++;
-            continue;
-        }
-        if ((cert = d2i_X509(NULL, &p, end - p)) == NULL) {
-            return false;
-        }
-        (void)kl_cli_must(
-            X509_add_cert(certs, cert, X509_ADD_FLAG_UP_REF | X509_ADD_FLAG_NO_DUP) == 1 ? cert
-                                                                                         : NULL);
-        X509_free(cert);
-    }
-    return true;
-}
-
-/* Adds the certificates of all blocks. Returns false if a block is neither a certificate nor one of
- * the things that are often saved with it. */
-static bool add_pem(STACK_OF(X509) * certs, const struct kl_pem *pem)
-{
-    BIO *in = kl_cli_must(BIO_new_mem_buf(pem->blocks.ptr, (int)pem->blocks.len));
-    bool ok = true;
-
-    for (unsigned i = 0; ok && i < pem->n; i++) {
-        char *name = NULL, *header = NULL;
-        uint8_t *der = NULL;
-        long n = 0;
-
-        ok = PEM_read_bio(in, &name, &header, &der, &n) == 1 &&
-             (strstr(name, " KEY") != NULL || strstr(name, " PARAMETERS") != NULL ||
-              strstr(name, " REQUEST") != NULL || add_der(certs, der, der + n));
-        OPENSSL_free(name);
-        OPENSSL_free(header);
-        OPENSSL_clear_free(der, (size_t)n);
-    }
-    BIO_free(in);
-    return ok;
-}
-
-/* Returns the only certificate that has issued none of the others, or NULL. */
-static X509 *leaf_of(STACK_OF(X509) * certs)
-{
-    X509 *leaf = NULL;
-    unsigned leaves = 0;
-
-    for (int i = 0; i < sk_X509_num(certs); i++) {
-        X509 *cert = sk_X509_value(certs, i);
-        bool issuer = false;
-
-        for (int k = 0; !issuer && k < sk_X509_num(certs); k++) {
-            issuer = k != i && X509_check_issued(cert, sk_X509_value(certs, k)) == X509_V_OK &&
-                     X509_verify(sk_X509_value(certs, k), X509_get0_pubkey(cert)) == 1;
-        }
-        leaf = issuer ? leaf : cert;
-        leaves += !issuer;
-    }
-    return leaves == 1 ? leaf : NULL;
-}
-
 /* Reads the --certificate file. Only the service's own certificate is sent, without the issuers and
  * the private key that the file may have too. */
 static int read_certificate(struct kl_cli *cli, ProtobufCBinaryData *out)
 {
     const char *path = cli->args.text[KL_OPT_CERTIFICATE];
-    STACK_OF(X509) * certs;
-    X509 *leaf;
-    struct kl_pem pem;
+    struct kl_buf der = KL_BUF(SIZE_MAX);
+    char why[KL_LEAF_WHY_LEN];
     uint8_t *file = NULL;
     size_t n = 0;
-    bool whole;
-    int code = path == NULL ? KL_CLI_OK
-                            : kl_cli_read(cli, path, KL_KEY_FILE_MAX, "certificate", &file, &n);
+    enum kl_status st;
+    const int code = path == NULL
+                         ? KL_CLI_OK
+                         : kl_cli_read(cli, path, KL_KEY_FILE_MAX, "certificate", &file, &n);
 
     if (path == NULL || code != KL_CLI_OK) {
         return code;
     }
-    whole = kl_pem_extract(kl_bytes_of(file, n), kl_cli_alloc(cli, kl_pem_room(n)), &pem);
-    if (pem.stray_line != 0 && pem.other == NULL) {
-        return kl_cli_complain(cli, KL_CLI_BAD_INPUT, "line %u of %s " KL_PEM_STRAY, pem.stray_line,
-                               path);
+    st = kl_leaf_read(kl_bytes_of(file, n), &der, why);
+    if (st == KL_INVALID_ARGUMENT) {
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s: %s", path, why);
     }
-    certs = kl_cli_must(sk_X509_new_null());
-    whole = pem.n == 0 ? add_der(certs, file, file + n) : add_pem(certs, &pem) && whole;
-    if (!whole || sk_X509_num(certs) == 0) {
-        code = kl_cli_complain(
-            cli, KL_CLI_BAD_INPUT, "%s has %s; give a PEM or DER certificate file", path,
-            sk_X509_num(certs) == 0 ? "no certificate"
-                                    : "a part that is damaged or in another format");
-    } else if ((leaf = leaf_of(certs)) == NULL) {
-        code = kl_cli_complain(cli, KL_CLI_BAD_INPUT,
-                               "%s has %d certificates that are not one chain; add each of the "
-                               "service's certificates from a file of its own",
-                               path, sk_X509_num(certs));
-    } else {
-        uint8_t *der = NULL;
-        const int len = i2d_X509(leaf, &der);
-
-        out->data = (uint8_t *)kl_cli_copy_text(cli, kl_cli_must(der), (size_t)len);
-        out->len = (size_t)len;
-        OPENSSL_free(der);
-    }
-    sk_X509_pop_free(certs, X509_free);
-    ERR_clear_error();
-    return code;
+    out->data =
+        (uint8_t *)kl_cli_copy_text(cli, kl_cli_must(st == KL_OK ? der.ptr : NULL), der.len);
+    out->len = der.len;
+    kl_buf_wipe(&der);
+    return KL_CLI_OK;
 }
 
 /* Sets *federated if the options describe a federated credential. Refuses an incomplete one, or one
