@@ -144,6 +144,20 @@ char *kl_text_setting(char *text)
     return kl_text_unquote(value);
 }
 
+const char *kl_text_shown_path(const char *path)
+{
+    enum { SECRET_MIN = 32, SHOWN_MAX = 400 };
+    const size_t n = strlen(path);
+    const bool encoded =
+        n >= SECRET_MIN && path[0] != '/' &&
+        (strspn(path, "0123456789abcdef") == n || strncmp(path, "eyJ", 3) == 0 ||
+         (strspn(path, ALPHANUMERIC "+/=_-") == n && strpbrk(path, CAPITALS) != NULL));
+
+    return encoded || n > SHOWN_MAX || strpbrk(path, "\n\"") != NULL || strstr(path, BEGIN) != NULL
+               ? "(a name that is not shown, because it looks like a file's content)"
+               : path;
+}
+
 /* ---------------------------------------------------------------- PEM */
 
 /* PEM is ASCII, so dropping the zero bytes decodes UTF-16 of either byte order, wherever it

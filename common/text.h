@@ -54,6 +54,9 @@ char *kl_text_unquote(char *text);
 /* Shortens the text after the = of a profile's line to its value, and returns the start of that.
  * Blanks and quotes around the value are dropped. Outside quotes, a # after a blank is a comment. */
 char *kl_text_setting(char *text);
+/* Returns the name of a file that cannot be opened, for a message. If the name looks like a key or a
+ * token that was given in place of its file, returns a remark instead. */
+const char *kl_text_shown_path(const char *path);
 /* Appends the text as one word for a POSIX shell, in single quotes if it needs them. */
 KL_MUST_USE enum kl_status kl_text_put_shell_word(struct kl_buf *out, const char *text);
 

@@ -122,9 +122,9 @@ static enum kl_status expand(const struct source *from, const char *path, char o
             "that sets it with LF line ends",
             n - 1, out);
     }
-    return n >= 0 && n < PATH_LEN_MAX
-               ? KL_OK
-               : complain(from, KL_IO, "cannot read %.100s...: %s", path, strerror(ENAMETOOLONG));
+    return n >= 0 && n < PATH_LEN_MAX ? KL_OK
+                                      : complain(from, KL_IO, "cannot read %.100s: %s",
+                                                 kl_text_shown_path(path), strerror(ENAMETOOLONG));
 }
 
 /* Reads up to `room` bytes; the path "-" means standard input. Avoids stdio, whose buffer would
@@ -141,7 +141,8 @@ static enum kl_status read_bytes(const struct source *from, const char *what, co
         (void)close(fd);
     }
     return ok ? KL_OK
-              : complain(from, KL_IO, "cannot read the %s %s: %s", what, path, strerror(error));
+              : complain(from, KL_IO, "cannot read the %s %s: %s", what, kl_text_shown_path(path),
+                         strerror(error));
 }
 
 /* Reads a text file as kl_text_decode() does, into max + 1 bytes. */

@@ -52,8 +52,8 @@ int kl_cli_read_start(struct kl_cli *cli, const char *path, size_t max, const ch
     int code;
 
     if (in == NULL) {
-        return kl_cli_complain(cli, KL_CLI_LOCAL_IO, "cannot read the %s from %s: %s", what, path,
-                               strerror(errno));
+        return kl_cli_complain(cli, KL_CLI_LOCAL_IO, "cannot read the %s from %s: %s", what,
+                               kl_text_shown_path(path), strerror(errno));
     }
     if (!std) {
         /* Disables buffering, so that no copy of a secret remains in a stdio buffer. */

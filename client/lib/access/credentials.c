@@ -60,7 +60,7 @@ static enum kl_status read_file(const char *path, size_t max, struct kl_buf *out
     out->len = 0;
     fd = st == KL_OK ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     if (st == KL_OK && (fd < 0 || !kl_os_read_all(fd, at, max + 1, &out->len))) {
-        kl_client_explain("cannot read %s: %s", path, strerror(errno));
+        kl_client_explain("cannot read %s: %s", kl_text_shown_path(path), strerror(errno));
         st = KL_IO;
     } else if (st == KL_OK && out->len > max) {
         kl_client_explain("%s: the file may have at most %zu bytes", path, max);

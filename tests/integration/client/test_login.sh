@@ -223,6 +223,9 @@ fails 2 'profile:4: an earlier line sets vault' kluis whoami --profile profile
 fails 8 'mixes UTF-8 with UTF-16' kluis whoami --profile profile
 KLUIS_TOKEN=$(cr <"$token") fails 2 'contains a carriage return' kluis whoami
 if grep -qF "$(cat "$token")" err; then fail "the message has the token"; fi
+fails 8 'is not shown' kluis whoami --token-file "$(cat "$token")"
+fails 8 'is not shown' kluis key import --vault-name team -n k --pem-file="$(cat key)"
+fails 8 'is not shown' kluis login --service-principal -u "$(field appId app)" --certificate="$(cat both)"
 
 # ---- roles
 kluis role assignment create --assignee ann@example.org --role 'Key Vault Secrets Officer' --scope "$scope" -o none
