@@ -395,6 +395,16 @@ static bool opens(PKCS12 *p12, const char *password, const char **with)
     return PKCS12_verify_mac(p12, password, -1) == 1;
 }
 
+/* Returns true for PBMAC1 (RFC 9579) before OpenSSL 3.4, where no password verifies it. */
+static bool has_unknown_mac(const PKCS12 *p12)
+{
+    const X509_ALGOR *mac = NULL;
+
+    PKCS12_get0_mac(NULL, &mac, NULL, NULL, p12);
+    return mac != NULL && OBJ_obj2nid(mac->algorithm) == NID_pbmac1 &&
+           OpenSSL_version_num() < 0x30400000;
+}
+
 /* The state of unpacking a PKCS#12 file. Each part is decrypted once. */
 struct unpacking {
     const char *password; /* NULL and "" are different passwords in PKCS#12. */
@@ -572,6 +582,13 @@ static enum kl_status read_pkcs12(PKCS12 *p12, const char *password, struct kl_p
     if (PKCS12_mac_present(p12) == 1 && !opens(p12, password, &u.password)) {
         if (kl_fips_only() && kl_lacks_cipher()) {
             return refuse_algorithms(flaw);
+        }
+        if (has_unknown_mac(p12)) {
+            return kl_flaw(
+                flaw, KL_INVALID_ARGUMENT, "file",
+                "the file's MAC is PBMAC1, which the node's OpenSSL lacks; with OpenSSL 3.4 or "
+                "later, "
+                "convert the file with openssl pkcs12 -nodes -in OLD -out NEW, and import that");
         }
         return kl_flaw(flaw, KL_INVALID_ARGUMENT, "password",
                        password == NULL ? "the file is encrypted, so a password is required"

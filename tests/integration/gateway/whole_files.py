@@ -85,6 +85,12 @@ def key_store(*files):
     return wrap(0x30, b"\2\1\3" + wrap(0x30, info[:-len(explicit)] + wrap(0xa0, wrap(4, wrap(0x30, safes)))))
 
 
+def with_pbmac1(file):
+    """Adds a MAC that names the algorithm PBMAC1, which openssl writes only from version 3.4 on."""
+    body = content(file)[0] + bytes.fromhex("3015 3010 300b 06092a864886f70d01050e 040100 040100")
+    return b"\x30\x82" + len(body).to_bytes(2, "big") + body
+
+
 def count(name):
     return must("GET", f"/secrets/{name}?outContentType=application/x-pem-file")["value"].count("BEGIN CERTIFICATE")
 
@@ -115,6 +121,7 @@ def certificate_imports(c):
         (own + bytes.fromhex("308204a40201000282010100c5"), "binary data"),  # The start of an RSA key in PKCS#1.
         (key("www") + c["backwards"], "does not end after it begins"),
         (pkcs12(own)[:-9], "cut off"),
+        (with_pbmac1(pkcs12(own)), "PBMAC1" if ssl.OPENSSL_VERSION_INFO < (3, 4) else "password"),
         (bytes.fromhex("feedfeed00000002"), "Java key store"),
         (pkcs12(own, c["shop"]), "(CN=shop,"),
         (pkcs12(own) + der(c["issuing"]), "other data after its PKCS#12 part"),
