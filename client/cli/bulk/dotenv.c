@@ -29,7 +29,8 @@ struct reader {
     const char
         *tight; /* The text after the =, or NULL if a blank precedes it, as no shell allows. */
     bool exported;
-    bool dotted; /* The name has a dot, as in Java's properties, and no --format is given. */
+    bool dotted;         /* A name has a dot, as in Java's properties. */
+    size_t comment_line; /* The last line with a comment after an unquoted value, or 0. */
 };
 
 /* Returns an error message if other parsers would interpret the unescaped character at `p`, or else
@@ -145,7 +146,7 @@ static bool has_more(const struct reader *r, const char *value, const char *end)
     for (const char *p = r->tight != NULL && value != end ? r->tight : value; p < end; p++) {
         const bool blank = strchr(BLANKS, *p) != NULL;
 
-        if (r->exported && r->tight != NULL && (blank || *p == ';' || strncmp(p, "&&", 2) == 0)) {
+        if (r->exported && r->tight != NULL && (blank || strchr(";&|<>()'\"", *p) != NULL)) {
             return true;
         }
         equals |= *p == '=';
@@ -176,14 +177,11 @@ static const char *read_bare(struct reader *r)
         doubt = doubt == NULL ? doubt_at(r->p, 0) : doubt;
     }
     if (has_more(r, from, from + n)) {
-        return "a shell would end the value at a blank, semicolon or &&; put each variable on its "
-               "own "
+        return "a shell would end the value at a blank or a sign such as ; or &, or drop its "
+               "quotes; put each variable on its own "
                "line, or the whole value between quotes";
     }
-    if (r->dotted && *r->p == '#') {
-        return "the # starts a comment in a .env file, but is part of the value in Java's "
-               "properties; give --format env or --format properties";
-    }
+    r->comment_line = *r->p == '#' ? r->line : r->comment_line;
     if (n >= 2 &&
         (memcmp(from, KL_CLI_NBSP, 2) == 0 || memcmp(from + n - 2, KL_CLI_NBSP, 2) == 0)) {
         return "the value begins or ends with a no-break space; remove it, or put the value "
@@ -227,7 +225,9 @@ static int read_pair(struct kl_cli *cli, const char *path, struct reader *r,
         key = *key == '=' ? r->p : key;
     }
     n = strspn(key, KL_CLI_ALPHANUMERIC "_.-:");
-    if (n != 0 && (key[0] == ':' || key[n - 1] == ':')) { /* A colon must separate two names. */
+    /* A colon must separate two names. In NAME:BASE64==, the second would be a value. */
+    if (n != 0 && (key[0] == ':' || key[n - 1] == ':' ||
+                   (memchr(key, ':', n) != NULL && strncmp(key + n, "==", 2) == 0))) {
         n = strcspn(key, ":");
     }
     r->p = key + n + strspn(key + n, BLANKS);
@@ -240,7 +240,7 @@ static int read_pair(struct kl_cli *cli, const char *path, struct reader *r,
     r->tight = key[n] == '=' ? r->p : NULL;
     r->exported = key != line;
     r->p += strspn(r->p, BLANKS);
-    r->dotted = strchr(item.key, '.') != NULL && !cli->args.given[KL_OPT_FORM];
+    r->dotted |= strchr(item.key, '.') != NULL;
     kl_buf_clear(&r->value);
     wrong = *r->p == '"' || *r->p == '\'' ? read_quoted(r) : read_bare(r);
     if (wrong != NULL) {
@@ -268,6 +268,14 @@ int kl_cli_dotenv_read(struct kl_cli *cli, const char *path, const char *text,
         r.p += *r.p != '\0';
     }
     kl_buf_wipe(&r.value);
+    if (code == KL_CLI_OK && r.dotted && r.comment_line != 0 && !cli->args.given[KL_OPT_FORM] &&
+        strstr(basename(path), ".env") == NULL) {
+        return kl_cli_complain(
+            cli, KL_CLI_BAD_INPUT,
+            "%s:%zu: the # starts a comment in a .env file, but is part of the value in Java's "
+            "properties; give --format env or --format properties",
+            path, r.comment_line);
+    }
     return code;
 }
 

@@ -174,7 +174,7 @@ static bool is_yaml(const char *path, const char *text)
         p += strspn(p, " \t\n");
     }
     if ((has_extension(path, "yaml") || has_extension(path, "yml")) && !is_json(text) &&
-        p[strcspn(p, "=\n")] != '=') {
+        p[strcspn(p, ":=\n")] != '=') {
         return true;
     }
     n = strspn(p, KL_CLI_ALPHANUMERIC "_.-\"'");

@@ -201,4 +201,6 @@ printf '%s\n' 'VERSION: 1.10' 'DEBUG: no' >app.yml
 kluis secret import -f app.yml --prefix y- -o none
 is $'DEBUG=no\nVERSION=1.10' kluis secret export --prefix y- -f -
 refused 2 'would be a .env file' kluis secret export --prefix y- -f y.properties
+echo 'key:YWI=' >tight.yaml
+refused 7 'with a blank after the colon' kluis secret import -f tight.yaml
 refused 7 'standard input:1: Y_A: a shell would end' kluis secret import -f - <<<'export Y_A=1 Y_B=2'

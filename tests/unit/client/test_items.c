@@ -185,6 +185,10 @@ TEST(items, other_readers)
         {"A=hunter;B=2", "its own line"},
         {"A=hunter&&B_2=2", "its own line"},
         {"export A=hunter&&b=2", "its own line"},
+        {"export A=hunter&b", "its own line"},
+        {"export A=hunter\"s\"", "drop its quotes"},
+        {"key:hunter==", "expected KEY=VALUE"},
+        {"pass=hunter #1\ndb.url=x", "f:1: the # starts a comment"},
         {"db.pass=hunter #1", "--format properties"},
     };
     static const char *const accepted[][2] = {
