@@ -4,6 +4,7 @@
  */
 #include "server/handlers/access/principals.h"
 
+#include "common/leaf.h"
 #include "server/auth/credentials.h"
 #include "server/core/level.h"
 #include "server/crypto/x509/certificate.h"
@@ -204,20 +205,22 @@ enum kl_status kl_plan_with_secret(struct kl_call *call, struct kl_changes *chan
 
 /* ---- adding ---- */
 
-/* Reads the first certificate of a PEM or DER file, returns it as DER, and limits *expires_ms to
+/* Reads the leaf certificate of a PEM or DER file, returns it as DER, and limits *expires_ms to
  * its expiry. Free *der with OPENSSL_free(). */
 static enum kl_status read_certificate(struct kl_call *call, ProtobufCBinaryData file,
                                        uint64_t *expires_ms, unsigned char **der, size_t *n)
 {
-    BIO *in = BIO_new_mem_buf(file.data, file.len > KL_KEY_FILE_MAX ? 0 : (int)file.len);
-    const unsigned char *at = file.data;
-    X509 *x = in == NULL ? NULL : PEM_read_bio_X509(in, NULL, NULL, NULL);
+    struct kl_buf leaf = KL_BUF(KL_KEY_FILE_MAX);
+    char why[KL_LEAF_WHY_LEN] =
+        "the file must contain an X.509 certificate in PEM or DER format and "
+        "have at most 65536 bytes";
+    const bool found =
+        file.len <= KL_KEY_FILE_MAX && kl_leaf_read(kl_pb_view(file), &leaf, why) == KL_OK;
+    const unsigned char *at = leaf.ptr;
+    X509 *x = found ? d2i_X509(NULL, &at, (long)leaf.len) : NULL;
     struct tm end;
     int len = -1;
 
-    if (x == NULL && file.len <= KL_KEY_FILE_MAX) {
-        x = d2i_X509(NULL, &at, (long)file.len);
-    }
     if (x != NULL && ASN1_TIME_to_tm(X509_get0_notAfter(x), &end) == 1) {
         const uint64_t ends_ms = (uint64_t)timegm(&end) * 1000;
 
@@ -225,11 +228,10 @@ static enum kl_status read_certificate(struct kl_call *call, ProtobufCBinaryData
         len = i2d_X509(x, der);
     }
     X509_free(x);
-    BIO_free(in);
+    kl_buf_wipe(&leaf);
     if (len <= 0) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "certificate",
-                             "the file must contain an X.509 certificate in PEM or DER format and "
-                             "have at most 65536 bytes");
+                             kl_arena_text(call->arena, why));
     }
     *n = (size_t)len;
     return check_end(call, "certificate", expires_ms);
