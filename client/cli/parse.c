@@ -132,6 +132,11 @@ static int unexpected_word(const struct parser *p, const char *word)
                      "contains spaces",
                      NULL, NULL);
     }
+    if (meant == NULL &&
+        (p->cli->args.given[KL_OPT_PASSWORD] || p->cli->args.given[KL_OPT_SECRET])) {
+        return usage(p->cli, "unexpected word: put a password that contains spaces between quotes",
+                     NULL, NULL);
+    }
     if (meant == NULL && p->cli->command->secret_operand_error != NULL) {
         return usage(p->cli, p->cli->command->secret_operand_error, NULL, NULL);
     }
