@@ -354,6 +354,12 @@ enum kl_status kl_chain_check_rest(const struct kl_x509_chain *chain, struct kl_
         certs[i] = parse(&chain->der[i]);
         st = certs[i] == NULL ? KL_NO_MEMORY : st;
     }
+    if (st == KL_OK && chain->n != 0 &&
+        ASN1_TIME_compare(X509_get0_notAfter(certs[0]), X509_get0_notBefore(certs[0])) == -1) {
+        st = kl_flaw(flaw, KL_INVALID_ARGUMENT, "file",
+                     "the certificate's validity ends before it begins; ask its issuer for "
+                     "a new one");
+    }
     for (size_t i = 1; st == KL_OK && i < chain->n; i++) {
         const char *why = why_left_over(certs, chain->n, i);
         char subject[56], date[KL_DATETIME_LEN] = "";

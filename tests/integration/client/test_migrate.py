@@ -350,7 +350,7 @@ def certificates_from_a_mock(target):
 
     # The target also refuses a certificate that is never valid, which the mock's attributes do not show.
     start_again()
-    offer("never", first, certificate_file(until="2019"), last)
+    offer("never", first, certificate_file(until="2020"), last)
     rows = target.migrate(*command, code=10)
     assert "version v2 was refused" in rows["certificates/never"]["detail"], rows
     same(thumbprints("never"), [first[1], last[1]])

@@ -119,6 +119,7 @@ def certificate_imports(c):
         (own + base64.encodebytes(der(c["issuing"])), "base64 outside a block"),
         (own + der(c["issuing"]) + b"\xff\xfe", "binary data"),
         (own + bytes.fromhex("308204a40201000282010100c5"), "binary data"),  # The start of an RSA key in PKCS#1.
+        (key("www") + c["backwards"], "ends before it begins"),
         (pkcs12(own)[:-9], "cut off"),
         (with_pbmac1(pkcs12(own)), "PBMAC1" if ssl.OPENSSL_VERSION_INFO < (3, 4) else "password"),
         (bytes.fromhex("feedfeed00000002"), "Java key store"),
@@ -339,7 +340,8 @@ def main():
     c = {name: sign(*how).encode() for name, how in {
         "other": ("other", "other"), "cross": ("root", "other"), "root": ("root", "root"),
         "issuing": ("issuing", "root"), "expired": ("www", "issuing", LEAF, (-9, -2)),
-        "www": ("www", "issuing", LEAF), "shop": ("shop", "issuing", LEAF)}.items()}
+        "backwards": ("www", "issuing", LEAF, (2, -2)), "www": ("www", "issuing", LEAF),
+        "shop": ("shop", "issuing", LEAF)}.items()}
     certificate_imports(c)
     merges(c)
     key_imports(c)
