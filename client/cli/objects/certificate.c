@@ -470,8 +470,8 @@ static void check_validity(struct kl_cli *cli, const struct kluis_certificate *c
         kl_cli_fall_short(
             cli,
             "--validity: the certificate was created, but is valid for only %llu days, because of "
-            "the "
-            "issuer's maximum lifetime or the expiry of its CA; see kluis certificate issuer show",
+            "the issuer's maximum lifetime or the expiry of its CA; see kluis certificate issuer "
+            "show",
             (unsigned long long)((c->expires_s - c->not_before_s) / DAY_S));
     }
 }

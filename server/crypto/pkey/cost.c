@@ -36,7 +36,8 @@ static bool spend_scrypt(const X509_ALGOR *kdf, uint64_t *left)
     return ok;
 }
 
-static bool spend_pbes2(const X509_ALGOR *algorithm, uint64_t *left)
+/* The parameters of PBMAC1 have the same form as those of PBES2 (RFC 8018, A.4 and A.5). */
+static bool spend_pbes2(const X509_ALGOR *algorithm, uint64_t *left, uint64_t times)
 {
     PBE2PARAM *p = ASN1_TYPE_unpack_sequence(ASN1_ITEM_rptr(PBE2PARAM), algorithm->parameter);
     PBKDF2PARAM *kdf = NULL;
@@ -47,7 +48,7 @@ static bool spend_pbes2(const X509_ALGOR *algorithm, uint64_t *left)
     } else if (p != NULL) {
         kdf = ASN1_TYPE_unpack_sequence(ASN1_ITEM_rptr(PBKDF2PARAM), p->keyfunc->parameter);
         /* OpenSSL rejects unparsable parameters too, so they cost nothing. */
-        ok = kdf == NULL || spend(left, kdf->iter, 1);
+        ok = kdf == NULL || spend(left, kdf->iter, times);
     }
     PBKDF2PARAM_free(kdf);
     PBE2PARAM_free(p);
@@ -60,7 +61,7 @@ bool kl_sealed_is_cheap(const X509_ALGOR *algorithm, uint64_t *left)
     bool ok;
 
     if (OBJ_obj2nid(algorithm->algorithm) == NID_pbes2) {
-        return spend_pbes2(algorithm, left);
+        return spend_pbes2(algorithm, left, 1);
     }
     p = ASN1_TYPE_unpack_sequence(ASN1_ITEM_rptr(PBEPARAM), algorithm->parameter);
     ok = p == NULL || spend(left, p->iter, 1);
@@ -73,10 +74,12 @@ bool kl_pkcs12_mac_is_cheap(const PKCS12 *file, uint64_t *left)
     /* The MAC may be tried with the password, an empty password and no password. */
     enum { TRIES = 3 };
     const ASN1_INTEGER *rounds = NULL;
+    const X509_ALGOR *mac = NULL;
 
     if (PKCS12_mac_present(file) != 1) {
         return true;
     }
-    PKCS12_get0_mac(NULL, NULL, NULL, &rounds, file);
-    return spend(left, rounds, TRIES);
+    PKCS12_get0_mac(NULL, &mac, NULL, &rounds, file);
+    return OBJ_obj2nid(mac->algorithm) == NID_pbmac1 ? spend_pbes2(mac, left, TRIES)
+                                                     : spend(left, rounds, TRIES);
 }

@@ -587,8 +587,8 @@ static enum kl_status read_pkcs12(PKCS12 *p12, const char *password, struct kl_p
             return kl_flaw(
                 flaw, KL_INVALID_ARGUMENT, "file",
                 "the file's MAC is PBMAC1, which the node's OpenSSL lacks; with OpenSSL 3.4 or "
-                "later, "
-                "convert the file with openssl pkcs12 -nodes -in OLD -out NEW, and import that");
+                "later, convert the file with openssl pkcs12 -nodes -in OLD -out NEW, and import "
+                "that");
         }
         return kl_flaw(flaw, KL_INVALID_ARGUMENT, "password",
                        password == NULL ? "the file is encrypted, so a password is required"

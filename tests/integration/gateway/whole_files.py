@@ -85,9 +85,15 @@ def key_store(*files):
     return wrap(0x30, b"\2\1\3" + wrap(0x30, info[:-len(explicit)] + wrap(0xa0, wrap(4, wrap(0x30, safes)))))
 
 
-def with_pbmac1(file):
+def with_pbmac1(file, rounds=2048):
     """Adds a MAC that names the algorithm PBMAC1, which openssl writes only from version 3.4 on."""
-    body = content(file)[0] + bytes.fromhex("3015 3010 300b 06092a864886f70d01050e 040100 040100")
+    def part(tag, *parts):
+        return bytes([tag, sum(map(len, parts))]) + b"".join(parts)
+
+    pbmac1, pbkdf2, hmac = (part(6, bytes.fromhex("2a864886f70d" + end)) for end in ("01050e", "01050c", "0209"))
+    salt, count = part(4, b"salt"), part(2, rounds.to_bytes(rounds.bit_length() // 8 + 1, "big"))
+    algorithm = part(0x30, pbmac1, part(0x30, part(0x30, pbkdf2, part(0x30, salt, count)), part(0x30, hmac)))
+    body = content(file)[0] + part(0x30, part(0x30, algorithm, part(4, b"mac")), salt)
     return b"\x30\x82" + len(body).to_bytes(2, "big") + body
 
 
@@ -122,6 +128,7 @@ def certificate_imports(c):
         (key("www") + c["backwards"], "ends before it begins"),
         (pkcs12(own)[:-9], "cut off"),
         (with_pbmac1(pkcs12(own)), "PBMAC1" if ssl.OPENSSL_VERSION_INFO < (3, 4) else "password"),
+        (with_pbmac1(pkcs12(own), rounds=10**9), "rounds of key derivation"),
         (bytes.fromhex("feedfeed00000002"), "Java key store"),
         (pkcs12(own, c["shop"]), "(CN=shop,"),
         (pkcs12(own) + der(c["issuing"]), "other data after its PKCS#12 part"),
