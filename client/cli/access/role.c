@@ -437,6 +437,75 @@ static bool assignee_is_service(struct kl_cli *cli, enum kluis_status *st)
     return true;
 }
 
+static bool is_within(const char *scope, const char *upper)
+{
+    const size_t n = strlen(upper);
+
+    return n <= 1 || (strncasecmp(scope, upper, n) == 0 && (scope[n] == '\0' || scope[n] == '/'));
+}
+
+/* Returns true if a role is known to serve only for access to objects. Built-in roles are told by
+ * their names, because the owner of a vault may not list roles. Key Vault Reader does not count,
+ * because it is also assigned to show the vault itself. */
+static bool is_for_objects(struct kl_cli *cli, const char *role)
+{
+    json_t *list = NULL;
+    const json_t *permissions;
+    bool found;
+
+    if (kl_cli_skip(&role, "Key Vault Secrets ") || kl_cli_skip(&role, "Key Vault Crypto ") ||
+        kl_cli_skip(&role, "Key Vault Certificate") ||
+        strcmp(role, "Key Vault Administrator") == 0) {
+        return true;
+    }
+    cli->args.text[KL_OPT_NAME] = role;
+    if (list_roles(cli, &list) != KLUIS_OK) {
+        return false;
+    }
+    permissions = json_array_get(json_object_get(json_array_get(list, 0), "permissions"), 0);
+    found = permissions != NULL && json_array_size(json_object_get(permissions, "actions")) == 0;
+    json_decref(list);
+    return found;
+}
+
+/* Reports a created or deleted assignment at a vault or object that changes no access now. The
+ * change stays, because it may prepare a switch to RBAC or a new vault. A vault that does not exist
+ * yet, or that the caller may not read, is not reported. */
+static void report_no_effect(struct kl_cli *cli, const json_t *assignment, bool created)
+{
+    static const char before[] = "/providers/Microsoft.KeyVault/vaults/";
+    const char *scope = json_string_value(json_object_get(assignment, "scope"));
+    const char *role = json_string_value(json_object_get(assignment, "roleDefinitionName"));
+    const char *name = strcasestr(scope, before);
+    struct kluis_vault *v = NULL;
+    const char *group;
+
+    if (name == NULL) {
+        return;
+    }
+    name += strlen(before);
+    name = kl_cli_copy_text(cli, name, strcspn(name, "/"));
+    if (kluis_vault_get(cli->client, name, kl_cli_probe_ms(cli), &v) != KLUIS_OK) {
+        return;
+    }
+    group = kl_cli_format(cli, "/subscriptions/%s/resourceGroups/%s", v->subscription,
+                          v->resource_group);
+    if (created && !is_within(scope, group)) {
+        kl_cli_fall_short(cli,
+                          "the assignment is stored, but has no effect, because the vault %s is in "
+                          "%s; delete it, and use the id from kluis vault show as the scope",
+                          name, group);
+    } else if (is_within(scope, group) && !v->role_based && role != NULL &&
+               is_for_objects(cli, role)) {
+        kl_cli_fall_short(cli,
+                          "the assignment is %s, but access to the objects stays the same while "
+                          "the vault %s uses access policies; run kluis vault %s",
+                          created ? "stored" : "deleted", name,
+                          created ? "set-policy" : "delete-policy");
+    }
+    kluis_vault_free(v);
+}
+
 int kl_cli_assignment_create(struct kl_cli *cli)
 {
     static const struct kl_cli_column one[] = {
@@ -461,6 +530,7 @@ int kl_cli_assignment_create(struct kl_cli *cli)
     }
     out = assignment_json(&made->items[0]);
     kluis_role_assignment_list_free(made);
+    report_no_effect(cli, out, true);
     return kl_cli_print(cli, out, KL_CLI_COLUMNS(one));
 }
 
@@ -472,13 +542,6 @@ struct selection {
     const char *asked;
     json_t *found;
 };
-
-static bool is_within(const char *scope, const char *upper)
-{
-    const size_t n = strlen(upper);
-
-    return n <= 1 || (strncasecmp(scope, upper, n) == 0 && (scope[n] == '\0' || scope[n] == '/'));
-}
 
 static bool is_wanted(const struct kl_cli *cli, const struct selection *s,
                       const struct kluis_role_assignment *a)
@@ -706,6 +769,9 @@ int kl_cli_assignment_delete(struct kl_cli *cli)
 
         st = kluis_role_unassign(cli->client, json_string_value(json_object_get(a, "id")),
                                  json_string_value(json_object_get(a, "scope")), 0);
+        if (st == KLUIS_OK) {
+            report_no_effect(cli, a, false);
+        }
     }
     json_decref(list);
     return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);

@@ -108,16 +108,40 @@ static int finish(struct kl_cli *cli, enum kluis_status st, struct kluis_access_
     return kl_cli_print(cli, out, KL_CLI_COLUMNS(one));
 }
 
-/* Reports a policy that has no effect. It is stored anyway, for a switch to access policies. */
-static void report_role_based(struct kl_cli *cli, const char *vault)
+/* Refuses a service's client id after --object-id, because its policy would match no caller. Other
+ * ids pass, since the caller may lack principals/read, or the principal may be created later. */
+static int check_object_id(struct kl_cli *cli, const char *id)
+{
+    Kluis__V1__PrincipalGetRequest request = KLUIS__V1__PRINCIPAL_GET_REQUEST__INIT;
+    void *response = NULL;
+    int code = KL_CLI_OK;
+
+    request.id = kl_cli_pb(id);
+    if (kl_cli_rpc(cli, KL_RPC(Principals, Get), &request, NULL, kl_cli_probe_ms(cli), &response) ==
+        KLUIS_OK) {
+        const Kluis__V1__Principal *p = ((Kluis__V1__PrincipalGetResponse *)response)->principal;
+
+        if (strcasecmp(id, p->app_id) == 0 && strcasecmp(id, p->id) != 0) {
+            code = kl_cli_complain(
+                cli, KL_CLI_BAD_INPUT,
+                "--object-id: %s is the client id of %s, not its object id; give it with --spn", id,
+                p->name);
+        }
+    }
+    kl_pb_wipe_free(response, &kl_pb_allocator);
+    return code;
+}
+
+/* Reports a change that has no effect. It is made anyway, for a switch to access policies. */
+static void report_role_based(struct kl_cli *cli, const char *vault, bool stored)
 {
     struct kluis_vault *v = NULL;
 
     if (kluis_vault_get(cli->client, vault, 0, &v) == KLUIS_OK && v->role_based) {
         kl_cli_fall_short(cli,
-                          "the policy is stored, but has no effect while the vault %s uses RBAC; "
-                          "grant access with kluis role assignment create",
-                          vault);
+                          "the policy is %s, but that has no effect while the vault %s uses RBAC; "
+                          "run kluis role assignment %s",
+                          stored ? "stored" : "deleted", vault, stored ? "create" : "delete");
     }
     kluis_vault_free(v);
 }
@@ -140,12 +164,15 @@ int kl_cli_policy_set(struct kl_cli *cli)
             "--certificate-permissions, for example --secret-permissions get list");
     }
     code = read_principal(cli, &policy.principal_id);
+    if (code == KL_CLI_OK && cli->args.given[KL_OPT_OBJECT_ID]) {
+        code = check_object_id(cli, policy.principal_id);
+    }
     if (code != KL_CLI_OK) {
         return code;
     }
     st = kluis_access_policy_set(cli->client, vault, &policy, 0, &list);
     if (st == KLUIS_OK) {
-        report_role_based(cli, vault);
+        report_role_based(cli, vault, true);
     }
     return finish(cli, st, list);
 }
@@ -162,7 +189,11 @@ int kl_cli_policy_delete(struct kl_cli *cli)
         return code;
     }
     st = kluis_access_policy_delete(cli->client, cli->args.text[KL_OPT_NAME], principal, 0);
-    return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
+    if (st != KLUIS_OK) {
+        return kl_cli_failed(cli, st);
+    }
+    report_role_based(cli, cli->args.text[KL_OPT_NAME], false);
+    return KL_CLI_OK;
 }
 
 enum kluis_status kl_cli_policies(struct kl_cli *cli, const char *vault, json_t **list)

@@ -326,10 +326,20 @@ static bool is_open(const struct kluis_vault *vault)
             strcasecmp(vault->firewall->public_network_access, "Disabled") != 0);
 }
 
-/* Warns after rules were given to a vault whose default action was set to Allow. */
-static void warn_if_open(struct kl_cli *cli, const struct kluis_vault *vault)
+/* Reports rules that were given to a vault whose default action is Allow. `before` is the vault
+ * before the change, or NULL. If it had no firewall, the change should have set Deny. */
+static void warn_if_open(struct kl_cli *cli, const struct kluis_vault *before,
+                         const struct kluis_vault *vault)
 {
-    if (rules_of(vault) != 0 && is_open(vault)) {
+    if (rules_of(vault) == 0 || !is_open(vault)) {
+        return;
+    }
+    if (before != NULL && before->firewall == NULL) {
+        kl_cli_fall_short(cli,
+                          "the rules have no effect, because a node of an earlier release has left "
+                          "the vault open; run kluis vault update --name %s --default-action Deny",
+                          vault->name);
+    } else {
         kl_cli_warn(cli,
                     "kluis: warning: the rules have no effect while the default action is Allow; "
                     "run kluis vault update --name %s --default-action Deny\n",
@@ -362,13 +372,19 @@ static const char *find_rule(const struct kluis_vault *vault, const char *text, 
     return NULL;
 }
 
-/* Reports a rule that still admits addresses that were to be removed. Narrower rules may replace a
+/* Reports addresses that were to be removed and are still admitted. Narrower rules may replace a
  * removed one, so they count only for a range that was no rule. */
 static int check_removed(struct kl_cli *cli, const struct kluis_vault *before,
                          const struct kluis_vault *after, const struct kluis_firewall *removed)
 {
     bool unknown = false;
 
+    if (is_open(after)) {
+        return kl_cli_complain(cli, KL_CLI_PARTIAL,
+                               "the vault still admits every address, because its default action "
+                               "is Allow; run kluis vault update --name %s --default-action Deny",
+                               after->name);
+    }
     for (size_t i = 0; i < removed->ip_rules_n; i++) {
         const char *range = removed->ip_rules[i];
         const bool was_rule = find_rule(before, range, SAME) != NULL;
@@ -414,7 +430,7 @@ static int change_rules(struct kl_cli *cli, uint64_t flags)
     } else if (st == KLUIS_OK && is_open(before) && !is_open(vault)) {
         kl_cli_warn(cli, "kluis: the vault %s now refuses every address that has no rule\n", name);
     } else if (st == KLUIS_OK) {
-        warn_if_open(cli, vault);
+        warn_if_open(cli, before, vault);
     }
     kluis_vault_free(before);
     return kl_cli_vault_print(cli, st, vault);
@@ -497,7 +513,7 @@ int kl_cli_vault_create(struct kl_cli *cli)
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
-    warn_if_open(cli, vault);
+    warn_if_open(cli, NULL, vault);
     if (!vault->role_based && a->number[KL_OPT_NO_SELF_PERMS] == 0) {
         kl_cli_policy_of_creator(cli, vault->name);
     }
@@ -527,7 +543,7 @@ int kl_cli_vault_update(struct kl_cli *cli)
     const struct kluis_call_options call =
         firewall_of(cli, KL_OPT_NETWORK_ACLS_IPS,
                     a->given[KL_OPT_NETWORK_ACLS_IPS] ? KLUIS_CALL_REPLACE_IP_RULES : 0, &firewall);
-    struct kluis_vault *vault = NULL;
+    struct kluis_vault *before = NULL, *vault = NULL;
     enum kluis_status st;
     int code;
 
@@ -539,11 +555,16 @@ int kl_cli_vault_update(struct kl_cli *cli)
     if (code != KL_CLI_OK) {
         return code;
     }
+    if (firewall.ip_rules_n != 0 && firewall.default_action == NULL &&
+        kluis_vault_get(cli->client, a->text[KL_OPT_NAME], 0, &before) != KLUIS_OK) {
+        before = NULL; /* The update itself does not need vaults/get. */
+    }
     st = kluis_vault_update_ex(cli->client, a->text[KL_OPT_NAME], &update, &access, &call, 0,
                                &vault);
     if (st == KLUIS_OK && a->given[KL_OPT_NETWORK_ACLS_IPS]) {
-        warn_if_open(cli, vault);
+        warn_if_open(cli, before, vault);
     }
+    kluis_vault_free(before);
     if (st == KLUIS_OK && a->given[KL_OPT_VERSION_DELETION]) {
         kluis_vault_free(vault);
         vault = NULL;

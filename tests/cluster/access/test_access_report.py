@@ -107,9 +107,14 @@ class Site(Cluster):
         assert done.returncode == code and text in done.stderr, done
         return json.loads(done.stdout or "null")
 
+    def change_assignment(self, options, *words):
+        """Also accepts a change that has no effect now, because the report must show that too."""
+        done = self.attempt(f"role assignment {options}", *words, "-o", "json")
+        assert done.returncode in (0, PARTIAL), done
+        return json.loads(done.stdout or "null")
+
     def assign(self, assignee, role, scope):
-        return self.kluis(f"role assignment create --assignee {assignee} --scope {scope} --role",
-                          role)["id"]
+        return self.change_assignment(f"create --assignee {assignee} --scope {scope} --role", role)["id"]
 
     def log_in(self, service, key=None, groups=()):
         """Logs in with the client secret, or with a token that the issuer's key signs."""
@@ -166,7 +171,7 @@ class Model:
             "NotDataActions": self.some(ACTIONS[1:], 1, 3)}))
 
     def unassign(self, assignment):
-        self.c.kluis(f"role assignment delete --ids {assignment}")
+        self.c.change_assignment(f"delete --ids {assignment}")
         del self.assignments[assignment]
 
     def change(self):

@@ -22,7 +22,7 @@ def main():
         c.create()
         c.create_archiver()
         c.kluis("vault create --name team --location west")
-        scope = c.kluis("vault create --name lost --location east")["id"]
+        scope = c.kluis("vault create --name lost --location east --enable-rbac-authorization")["id"]
         c.kluis("principal create --name reader --no-secret")
         c.kluis(f"role assignment create --assignee reader --scope {scope} --role", "Key Vault Secrets User")
         c.start_archiver()

@@ -48,7 +48,10 @@ class Site(Archived):
         return self.kluis(f"vault show --name {vault}")["id"]
 
     def assign(self, who, role, vault):
-        return self.kluis(f"role assignment create --assignee {who} --scope {self.scope(vault)} --role", role)
+        """Also assigns a role that has no effect in a vault with access policies."""
+        done = subprocess.run([self.kluis_path, "role", "assignment", "create", "--assignee", who, "--role", role,
+                               "--scope", self.scope(vault)], capture_output=True, text=True, env=self.env)
+        assert done.returncode == 0 or "uses access policies" in done.stderr, done
 
     def unassign(self, who, role, vault):
         self.kluis(f"role assignment delete --assignee {who} --scope {self.scope(vault)} --role", role)

@@ -65,7 +65,7 @@ is "$secrets/delete" "${create[@]}" '{"Name":"a","AssignableScopes":["'"$V"'"],"
     "not_data_actions":["'$secrets'/delete"]}]}' --query 'permissions[0].notDataActions[0]'
 is "$V" kluis role definition list --name a --query '[0].assignableScopes[0]'
 refused 7 assignableScopes kluis role assignment create --assignee "$who" --role a --scope "$G"
-is "$V" kluis role assignment create --assignee "$who" --role a --scope "$V" --query scope
+refused 10 'the assignment is stored' kluis role assignment create --assignee "$who" --role a --scope "$V"
 is '*/read' "${create[@]}" '{"Name":"b","permissions":[{'"$all"'},{"actions":["*/read"]}]}' --query 'permissions[0].actions[0]'
 
 # ---- deleting a role without the permission to read it
