@@ -104,12 +104,14 @@ static enum kl_status add_policy(void *arg, const struct kl_item *item)
     return KL_OK;
 }
 
-/* Reads the revision of the vault's policy list, and the record that holds it. They are "" and NULL
- * if the vault has never had a policy. */
+/* Reads the revision of the vault's policy list, and the record that holds it. If the vault has never
+ * had a policy, the record is NULL, and the revision is all zeros, or "" below level 20. */
 static enum kl_status read_revision(struct kl_call *call, struct kl_bytes vault_id,
                                     Kluis__Store__ItemRecord **record,
                                     char revision[KL_ID_HEX_LEN + 1])
 {
+    static const uint8_t none[KL_ID_LEN];
+    uint32_t level = KL_LEVEL_1;
     enum kl_status st;
 
     *record = NULL;
@@ -118,7 +120,16 @@ static enum kl_status read_revision(struct kl_call *call, struct kl_bytes vault_
     if (st == KL_OK) {
         kl_hex_encode((*record)->item_id.data, KL_ID_LEN, revision);
     }
-    return st == KL_NOT_FOUND ? KL_OK : st;
+    if (st != KL_NOT_FOUND) {
+        return st;
+    }
+    /* A client that sends back an empty revision writes unconditionally, and may undo a concurrent
+     * change. A leader of an earlier release would refuse the zeros. */
+    st = kl_call_level(call, &level);
+    if (st == KL_OK && level >= KL_LEVEL_20) {
+        kl_hex_encode(none, KL_ID_LEN, revision);
+    }
+    return st;
 }
 
 enum kl_status kl_plan_access_policy_list(struct kl_call *call, struct kl_plan *plan)
