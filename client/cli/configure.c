@@ -6,6 +6,7 @@
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
+#include "common/fs/work_file.h"
 #include "common/names.h"
 #include "common/text.h"
 
@@ -33,13 +34,24 @@ static size_t key_of(const char *word, size_t n)
     return k;
 }
 
-/* Returns the path of the profile, or NULL if it needs HOME and that is unset. Symbolic links are
- * resolved, so that a link into a dotfiles directory survives the rewrite. */
+/* Returns a path without "~/" and symbolic links, or NULL if it needs HOME and that is unset. */
+static const char *resolved(struct kl_cli *cli, const char *path)
+{
+    const char *home = kl_cli_env(cli, "HOME");
+    char *real = kl_cli_alloc(cli, PATH_MAX);
+
+    if (kl_cli_skip(&path, "~/")) {
+        path = home == NULL ? NULL : kl_cli_format(cli, "%s/%s", home, path);
+    }
+    return path != NULL && realpath(path, real) != NULL ? real : path;
+}
+
+/* Returns the resolved path of the profile, so that a link into a dotfiles directory survives the
+ * rewrite. */
 static const char *profile_path(struct kl_cli *cli, bool make)
 {
     const char *home = kl_cli_env(cli, "HOME");
     const char *path = cli->args.text[KL_OPT_PROFILE];
-    char *real = kl_cli_alloc(cli, PATH_MAX);
 
     path = path == NULL ? kl_cli_env(cli, "KLUIS_PROFILE") : path;
     /* A failure of mkdir() is reported later, when the profile is written. */
@@ -47,11 +59,7 @@ static const char *profile_path(struct kl_cli *cli, bool make)
         (void)mkdir(kl_cli_format(cli, "%s/.config", home), 0700);
         (void)mkdir(kl_cli_format(cli, "%s/.config/kluis", home), 0700);
     }
-    path = path == NULL ? "~/.config/kluis/profile" : path;
-    if (kl_cli_skip(&path, "~/")) {
-        path = home == NULL ? NULL : kl_cli_format(cli, "%s/%s", home, path);
-    }
-    return path != NULL && realpath(path, real) != NULL ? real : path;
+    return resolved(cli, path == NULL ? "~/.config/kluis/profile" : path);
 }
 
 static int take_default(struct kl_cli *cli, const struct kluis_tag *pair,
@@ -161,6 +169,32 @@ static int save(struct kl_cli *cli, const char *path, const struct kl_buf *text)
                              : code;
 }
 
+/* Reads the profile into `now`, and saves it with the wanted changes if there are any. */
+static int update(struct kl_cli *cli, const char *path, const char *const wanted[KEYS_N],
+                  const char *now[KEYS_N])
+{
+    struct kl_buf out = KL_BUF(SIZE_MAX);
+    uint8_t *text = NULL;
+    const char *lines;
+    size_t n = 0;
+    int code = KL_CLI_OK;
+
+    if (strcmp(path, "-") == 0 || access(path, F_OK) == 0 || errno != ENOENT) {
+        code = kl_cli_read(cli, path, KL_CLIENT_PROFILE_MAX, "profile", &text, &n);
+    }
+    lines = text == NULL ? "" : kl_cli_text_of(cli, kl_bytes_of(text, n));
+    if (lines == NULL) {
+        return kl_cli_complain(cli, KL_CLI_USAGE,
+                               "the profile %s contains NUL bytes; save it as UTF-8 text", path);
+    }
+    edit(cli, lines, wanted, now, &out);
+    if (code == KL_CLI_OK && cli->args.tags_n != 0) {
+        code = save(cli, path, &out);
+    }
+    kl_buf_wipe(&out);
+    return code;
+}
+
 static int print_defaults(struct kl_cli *cli, const char *const now[KEYS_N])
 {
     static const struct kl_cli_column columns[] = {{"NAME", "name"}, {"VALUE", "value"}};
@@ -175,16 +209,46 @@ static int print_defaults(struct kl_cli *cli, const char *const now[KEYS_N])
     return kl_cli_print(cli, rows, KL_CLI_COLUMNS(columns));
 }
 
+static bool is_same(struct kl_cli *cli, size_t k, const char *a, const char *b)
+{
+    if (k != CA_FILE && k != TOKEN_FILE) {
+        return strcasecmp(a, b) == 0;
+    }
+    a = resolved(cli, a);
+    b = resolved(cli, b);
+    return a != NULL && b != NULL && strcmp(a, b) == 0;
+}
+
+/* Reports each new value that a variable replaces with another. */
+static void report_overrides(struct kl_cli *cli, const char *const wanted[KEYS_N])
+{
+    static const struct {
+        size_t key;
+        const char *name;
+    } variables[] = {{VAULT, "KLUIS_VAULT"},           {ENDPOINT, "KLUIS_ENDPOINT"},
+                     {CA_FILE, "KLUIS_CA_FILE"},       {TOKEN_FILE, "KLUIS_TOKEN"},
+                     {TOKEN_FILE, "KLUIS_TOKEN_FILE"}, {TOKEN_FILE, "KLUIS_CLIENT_ID"}};
+
+    for (size_t i = 0; i < sizeof variables / sizeof variables[0]; i++) {
+        const size_t k = variables[i].key;
+        const char *value = kl_cli_env(cli, variables[i].name);
+
+        if (wanted[k] != NULL && wanted[k][0] != '\0' && value != NULL &&
+            !is_same(cli, k, value, wanted[k])) {
+            kl_cli_fall_short(cli,
+                              "the profile is saved, but %s overrides its %s; unset that variable",
+                              variables[i].name, keys[k]);
+        }
+    }
+}
+
 int kl_cli_configure(struct kl_cli *cli)
 {
     const struct kl_cli_args *a = &cli->args;
     const char *wanted[KEYS_N] = {NULL}, *now[KEYS_N] = {NULL};
-    struct kl_buf out = KL_BUF(SIZE_MAX);
-    uint8_t *text = NULL;
+    struct kl_work_file lock;
     const char *path;
-    const char *lines;
-    const char *variable = kl_cli_env(cli, "KLUIS_VAULT");
-    size_t n = 0;
+    bool locked;
     int code = KL_CLI_OK;
 
     for (size_t i = 0; i < a->tags_n && code == KL_CLI_OK; i++) {
@@ -197,23 +261,16 @@ int kl_cli_configure(struct kl_cli *cli)
     if (path == NULL) {
         return kl_cli_complain(cli, KL_CLI_LOCAL_IO, "cannot locate the profile: HOME is not set");
     }
-    if (strcmp(path, "-") == 0 || access(path, F_OK) == 0 || errno != ENOENT) {
-        code = kl_cli_read(cli, path, KL_CLIENT_PROFILE_MAX, "profile", &text, &n);
+    /* The lock keeps a concurrent command from saving an older text. If it cannot be created, the
+     * profile cannot be saved either, and that failure is reported. */
+    locked = a->tags_n != 0 && strcmp(path, "-") != 0 &&
+             kl_work_file_open(kl_cli_format(cli, "%s.lock", path), KL_WORK_WAIT, &lock);
+    code = update(cli, path, wanted, now);
+    if (locked) {
+        kl_work_file_discard(&lock);
     }
-    lines = text == NULL ? "" : kl_cli_text_of(cli, kl_bytes_of(text, n));
-    if (lines == NULL) {
-        return kl_cli_complain(cli, KL_CLI_USAGE,
-                               "the profile %s contains NUL bytes; save it as UTF-8 text", path);
-    }
-    edit(cli, lines, wanted, now, &out);
-    if (code == KL_CLI_OK && a->tags_n != 0) {
-        code = save(cli, path, &out);
-    }
-    kl_buf_wipe(&out);
-    if (code == KL_CLI_OK && wanted[VAULT] != NULL && variable != NULL &&
-        strcasecmp(variable, wanted[VAULT]) != 0) {
-        kl_cli_fall_short(cli, "the profile is saved, but KLUIS_VAULT overrides its default vault; "
-                               "unset that variable");
+    if (code == KL_CLI_OK) {
+        report_overrides(cli, wanted);
     }
     return code == KL_CLI_OK && (a->tags_n == 0 || a->given[KL_OPT_LIST_DEFAULTS])
                ? print_defaults(cli, now)

@@ -21,7 +21,7 @@ is $'#+ vault = team\n# mine' cat .config/kluis/profile # an older library reads
 printf '%s\n' 'vault = other' '#vault = team' '#+ output = wrong' '#+ later = 1' '#+---+' >by-hand
 refused 3 'other is the default vault' kluis secret list --profile by-hand
 is $'vault\tother' kluis configure --profile by-hand -o tsv
-kluis configure --profile marked --defaults 'ca_file=/a #1/ca'
+KLUIS_CA_FILE='' kluis configure --profile marked --defaults 'ca_file=/a #1/ca'
 echo 'output = tsv # for scripts' >>marked
 is $'tsv\n/a #1/ca' kluis configure --profile marked -o tsv --query '[].value'
 is 640 stat -c %a .config/kluis/profile
