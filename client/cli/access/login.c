@@ -60,6 +60,18 @@ static int read_proof(struct kl_cli *cli, struct kluis_credentials *c)
     return code;
 }
 
+/* Returns true if the variable `name` makes later commands log in as the same service. */
+static bool is_same_service(const struct kl_cli *cli, const char *name)
+{
+    const char *given = cli->args.text[KL_OPT_USERNAME];
+
+    return strcmp(name, "KLUIS_CLIENT_ID") == 0 && given != NULL &&
+           strcasecmp(given, kl_cli_env(cli, name)) == 0 &&
+           (kl_cli_env(cli, "KLUIS_CLIENT_SECRET") != NULL ||
+            kl_cli_env(cli, "KLUIS_CLIENT_SECRET_FILE") != NULL ||
+            kl_cli_env(cli, "KLUIS_CLIENT_CERTIFICATE_FILE") != NULL);
+}
+
 static int show_login(struct kl_cli *cli, const struct kluis_login *login)
 {
     static const struct kl_cli_column columns[] = {{"Name", "name"},
@@ -69,7 +81,7 @@ static int show_login(struct kl_cli *cli, const struct kluis_login *login)
     const struct kl_cli_override override = kl_cli_login_override(cli);
     json_t *out;
 
-    if (override.name != NULL) {
+    if (override.name != NULL && !is_same_service(cli, override.name)) {
         kl_cli_fall_short(
             cli,
             "%s takes precedence over this login, so commands keep using that identity; "
