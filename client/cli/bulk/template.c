@@ -40,6 +40,21 @@ static void add_escaped(struct kl_buf *to, enum filter filter, uint8_t c)
     }
 }
 
+/* Returns true if XML 1.0 can hold this UTF-8 text. It has no escape for most control characters, or
+ * for U+FFFE and U+FFFF. */
+static bool fits_xml(struct kl_bytes text)
+{
+    for (size_t i = 0; i < text.len; i++) {
+        const uint8_t *p = text.ptr + i;
+
+        if ((*p < ' ' && *p != '\t' && *p != '\r' && *p != '\n') ||
+            (*p == 0xef && p[1] == 0xbf && p[2] >= 0xbe)) {
+            return false;
+        }
+    }
+    return true;
+}
+
 /* Appends a value, escaped for the filter. Returns an error message, or NULL on success. */
 static const char *add_value(struct kl_cli *cli, struct kl_buf *to, enum filter filter,
                              struct kl_bytes value)
@@ -47,6 +62,10 @@ static const char *add_value(struct kl_cli *cli, struct kl_buf *to, enum filter 
     if (filter != RAW && filter != URL && filter != BASE64 &&
         (!kl_cli_utf8(value.ptr, value.len) || memchr(value.ptr, 0, value.len) != NULL)) {
         return "the value is not UTF-8 text; use the filter base64, url or raw for binary values";
+    }
+    if (filter == XML && !fits_xml(value)) {
+        return "the value has a character that XML cannot hold, such as a control character; use "
+               "the filter base64";
     }
     if (filter == NONE && kl_cli_has_line_end(value)) {
         return "the value has a line end, which would add lines to the file; use the filter raw to "
