@@ -171,7 +171,7 @@ static void run_command(struct agent *a, struct kl_cli *cli, struct kl_agent_gro
     const uint64_t until_ms = now_ms + (a->once ? COMMAND_MS : PATIENCE_MS);
 
     if (code != KL_CLI_OK) {
-        end_reload(a, cli, group, code);
+        end_reload(a, cli, group, KL_CLI_LOCAL_IO);
         return;
     }
     finish(a, cli, code);

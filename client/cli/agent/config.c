@@ -8,6 +8,7 @@
 #include "client/cli/bulk/bulk.h"
 #include "client/cli/util/times.h"
 #include "client/cli/util/util.h"
+#include "common/fs/files.h"
 #include "common/names.h"
 
 #include <limits.h>
@@ -92,15 +93,16 @@ static const char *path_of(struct reader *r, const json_t *object, const char *k
 /* Refuses a file that would be written twice, or a template that would be overwritten. */
 static void claim(struct reader *r, const char *path, bool written)
 {
-    const char *slash = strrchr(path, '/');
-    char real[PATH_MAX];
-    const char *id = path;
+    char end[PATH_MAX], real[PATH_MAX];
+    /* realpath() fails for a link to a file that is not written yet. */
+    const char *id = kl_link_follow(path, end) == KL_LINK_OK ? end : path;
+    const char *slash = strrchr(id, '/');
     const json_t *before;
 
-    if (realpath(path, real) != NULL) {
+    if (realpath(id, real) != NULL) {
         id = real;
-    } else if (realpath(folder_of(r->cli, path), real) != NULL) {
-        id = kl_cli_format(r->cli, "%s/%s", real, slash == NULL ? path : slash + 1);
+    } else if (realpath(folder_of(r->cli, id), real) != NULL) {
+        id = kl_cli_format(r->cli, "%s/%s", real, slash == NULL ? id : slash + 1);
     }
     before = json_object_get(r->paths, id);
     if (before != NULL && (written || json_is_true(before))) {

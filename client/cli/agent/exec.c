@@ -17,8 +17,9 @@
 #include <unistd.h>
 
 /* Refuses to replace a variable that the user has not named in --allow or --secrets KEY=NAME,
- * because the writers of the vault choose the names. Keeping it would pass a wrong secret. */
-static int check_inherited(struct kl_cli *cli, const struct kl_cli_items *items)
+ * because the writers of the vault choose the names. Keeping it would pass a wrong secret.
+ * A variable that has its secret's value is added to `adopted`, and then follows that secret. */
+static int check_inherited(struct kl_cli *cli, const struct kl_cli_items *items, json_t *adopted)
 {
     int code = KL_CLI_OK;
 
@@ -26,9 +27,13 @@ static int check_inherited(struct kl_cli *cli, const struct kl_cli_items *items)
         const struct kl_cli_item *item = &items->at[i];
         const char *set = cli->world->env(cli->world->ctx, item->key);
 
-        if (set != NULL && !kl_cli_is_allowed(cli, item) &&
-            (strlen(set) != item->value.len ||
-             (item->value.len != 0 && CRYPTO_memcmp(set, item->value.ptr, item->value.len) != 0))) {
+        if (set == NULL || json_object_get(adopted, item->key) != NULL) {
+            continue;
+        }
+        if (strlen(set) == item->value.len &&
+            (item->value.len == 0 || CRYPTO_memcmp(set, item->value.ptr, item->value.len) == 0)) {
+            kl_cli_put(adopted, item->key, json_true());
+        } else if (!kl_cli_is_allowed(cli, item)) {
             code =
                 kl_cli_complain(cli, KL_CLI_CONFLICT,
                                 "%s is already set to another value than its secret; give "
@@ -39,10 +44,12 @@ static int check_inherited(struct kl_cli *cli, const struct kl_cli_items *items)
     return code;
 }
 
-/* Returns the current environment plus the secrets; it is freed when the command ends. */
-static char **environment_with(struct kl_cli *cli, const struct kl_cli_items *items)
+/* Returns the current environment plus the secrets; it is freed when the command ends. An adopted
+ * variable ends with its secret. */
+static char **environment_with(struct kl_cli *cli, const struct kl_cli_items *items,
+                               json_t *adopted)
 {
-    json_t *added = kl_cli_must(json_object());
+    json_t *added = kl_cli_must(json_copy(adopted));
     size_t inherited = 0, n = 0;
     char **all;
 
@@ -89,16 +96,16 @@ static bool takes_secrets(const struct kl_cli_args *a)
            a->given[KL_OPT_SECRETS] || a->given[KL_OPT_PREFIX];
 }
 
-int kl_cli_exec_environment(struct kl_cli *cli, json_t *known, char ***out)
+int kl_cli_exec_environment(struct kl_cli *cli, json_t *known, json_t *adopted, char ***out)
 {
     struct kl_cli_items items = {0}, variables = {0};
     int code = takes_secrets(&cli->args) ? kl_cli_items_select(cli, &items) : KL_CLI_OK;
 
     code = code == KL_CLI_OK ? kl_cli_items_read(cli, &items) : code;
     code = code == KL_CLI_OK ? kl_cli_variables_of(cli, &items, known, &variables) : code;
-    code = code == KL_CLI_OK ? check_inherited(cli, &variables) : code;
+    code = code == KL_CLI_OK ? check_inherited(cli, &variables, adopted) : code;
     if (code == KL_CLI_OK) {
-        *out = environment_with(cli, &variables);
+        *out = environment_with(cli, &variables, adopted);
     }
     kl_cli_items_done(&items);
     return code;
@@ -131,7 +138,7 @@ int kl_cli_exec(struct kl_cli *cli)
 {
     const char *wrong = misuse(cli);
     char **environment = NULL;
-    json_t *known;
+    json_t *known, *adopted;
     int code =
         wrong == NULL ? kl_cli_delay_check(cli) : kl_cli_complain(cli, KL_CLI_USAGE, "%s", wrong);
 
@@ -142,7 +149,9 @@ int kl_cli_exec(struct kl_cli *cli)
         return kl_cli_supervise(cli);
     }
     known = kl_cli_must(json_object());
-    code = kl_cli_exec_environment(cli, known, &environment);
+    adopted = kl_cli_must(json_object());
+    code = kl_cli_exec_environment(cli, known, adopted, &environment);
+    json_decref(adopted);
     json_decref(known);
     return code == KL_CLI_OK ? become(cli, environment) : code;
 }

@@ -3,16 +3,20 @@
  *
  * The spelling of a variable is a tag of one version, and most tools write a new version without
  * it. A version without the tag therefore sets both its default variable and the one of the newest
- * version that has the tag. With --watch, a secret keeps the variables of its first read.
+ * version that has the tag. A caller that may not list versions takes that spelling from an
+ * inherited variable instead. With --watch, a secret keeps the variables of its first read.
  */
 #include "client/cli/bulk/bulk.h"
 #include "client/cli/bulk/items.h"
 #include "client/cli/objects/objects.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 
 #include <assert.h>
 #include <pthread.h>
 #include <stdatomic.h>
+#include <strings.h>
+#include <unistd.h>
 
 enum { VERSIONS_MAX = 1000, THREADS_MAX = 16, KEYS_MAX = 3 };
 
@@ -113,6 +117,25 @@ static void add_key(json_t *keys, const char *key)
     kl_cli_append(keys, kl_cli_text(key));
 }
 
+/* Returns the key of an inherited variable that differs from the item's default one only in case, or
+ * NULL. The program would otherwise keep the value from before the rotation in it. */
+static const char *inherited_key(struct kl_cli *cli, const struct kl_cli_item *item)
+{
+    const char *prefix = kl_cli_pb(cli->args.text[KL_OPT_ENV_PREFIX]);
+    const char *key = key_of(cli, item, NULL);
+    const size_t n = strlen(key);
+
+    for (char **entry = environ; *entry != NULL; entry++) {
+        const char *rest = *entry;
+
+        if (kl_cli_skip(&rest, prefix) && strncasecmp(rest, key, n) == 0 && rest[n] == '=' &&
+            strncmp(rest, key, n) != 0) {
+            return kl_cli_copy_text(cli, rest, n);
+        }
+    }
+    return NULL;
+}
+
 /* Records the keys of the secrets that are read for the first time. */
 static int note_new(struct kl_cli *cli, const struct kl_cli_items *items, json_t *known)
 {
@@ -137,7 +160,10 @@ static int note_new(struct kl_cli *cli, const struct kl_cli_items *items, json_t
         const char *id = kl_cli_folded(cli, q->item->name);
 
         if (code == KL_CLI_OK) {
-            add_key(json_object_get(known, id), key_of(cli, q->item, q->tag));
+            const bool denied = q->tag[0] == '\0' && atomic_load(&s.failure) != KLUIS_OK;
+            const char *tag = denied ? inherited_key(cli, q->item) : q->tag;
+
+            add_key(json_object_get(known, id), key_of(cli, q->item, tag));
         } else {
             (void)json_object_del(known, id); /* The next attempt of --watch must ask again. */
         }

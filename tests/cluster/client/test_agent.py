@@ -95,6 +95,8 @@ def test_mistakes_are_refused_before_the_first_write():
             ({"certificate": "web"}, "a certificate needs"),
             ([], "exactly one of")):
         assert message in once(7, good, entry), message
+    os.symlink("once/good", "link")
+    assert "already in use" in once(7, good, {"secret": "other", "path": "../link"})
     assert os.listdir("once") == ["agent.json"]
     assert "needs a file" in ends(2, "template", "--file", "x", "--watch")
     assert "requires --watch" in ends(2, "template", "--file", "x", "--", "true")
@@ -114,6 +116,7 @@ def test_related_files_change_together_and_a_failed_reload_is_remembered():
                            (8, port | {"path": "missing/port"})):
         once(status, user, broken, alone)
         assert sorted(os.listdir("once")) == ["agent.json", "alone"]
+    assert "cannot run" in once(8, alone | {"path": "../unreloaded", "command": ["./missing"]})
     assert "failed with exit status 1" in once(8, user, port)
     Path("once/allowed").touch()
     assert "wrote" not in once(0, user, port)
@@ -357,7 +360,7 @@ def test_a_rotation_keeps_the_variables():
     Path("names.env").write_text("db_pass=1\nhttp_proxy=1\n" + "".join(f"more_{i}=1\n" for i in range(4)))
     kluis("secret import --vault-name names --file names.env")
     watcher = start("names.log", KLUIS, "exec", "--watch", "--secrets", "db-pass", *report, "names", "sleep 600",
-                    env=env)
+                    env=env | {"db_pass": "1"})  # An inherited variable with its secret's value follows the secret.
     holds("names", "db_pass=1\n")
     kluis("secret set --vault-name names --name db-pass --value 2")
     holds("names", "db_pass=1\ndb_pass=2\n")
