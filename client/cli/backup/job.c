@@ -2,6 +2,7 @@
 #include "client/cli/backup/job.h"
 #include "client/cli/objects/object.h"
 #include "client/cli/util/util.h"
+#include "common/os/os.h"
 
 #include <errno.h>
 #include <poll.h>
@@ -10,7 +11,11 @@
 #include <sys/signalfd.h>
 #include <unistd.h>
 
-enum { CLEANUP_MS = 10000 };
+enum {
+    CLEANUP_MS = 10000,
+    /* Signals within this time count as one. timeout(1) signals the command and then its group. */
+    REPEAT_US = 1000000,
+};
 
 /* ---- signals ---- */
 
@@ -46,9 +51,14 @@ static void *watch(void *arg)
 {
     struct kl_cli_job *job = arg;
     const int first = await(job, -1);
+    const uint64_t until_us = kl_os_monotonic_us() + REPEAT_US;
+    int next;
 
     atomic_store(&job->signal, first);
-    if (first != 0 && await(job, CLEANUP_MS) != 0) {
+    do {
+        next = await(job, CLEANUP_MS); /* This returns 0 at once if the job has ended. */
+    } while (next > 0 && kl_os_monotonic_us() < until_us);
+    if (first != 0 && next != 0) {
         end_by(first);
     }
     return NULL;

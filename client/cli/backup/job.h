@@ -21,8 +21,8 @@ struct kl_cli_job {
 };
 
 /*
- * Starts to delay SIGINT, SIGTERM and SIGHUP. A second signal, or 10 s without kl_cli_job_end(),
- * still ends the process.
+ * Starts to delay SIGINT, SIGTERM and SIGHUP. Another signal after more than 1 s, or 10 s without
+ * kl_cli_job_end(), still ends the process.
  */
 void kl_cli_job_begin(struct kl_cli_job *job, struct kl_cli *cli);
 /* Returns true if a signal has asked the job to stop. */

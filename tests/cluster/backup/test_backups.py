@@ -229,6 +229,7 @@ def restore_survives_interruptions(c, env):
     c.lead(1)
     process = begin(MANY[:50])
     process.send_signal(signal.SIGTERM)
+    process.send_signal(signal.SIGHUP)  # Signals that arrive together, as those of timeout(1) do, count as one.
     output, errors = process.communicate()
     done = [f"secret/{row['name']}" for row in json.loads(output)]
     left = errors.partition("continue with --objects")[2].split()
