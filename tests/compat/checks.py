@@ -23,6 +23,24 @@ def start_rolling_restart(source, kluis, seconds):
     return Path("ran").exists(), done.stderr
 
 
+def an_old_node_hides_nothing():
+    """The command makes up for what the old node leaves out of its answers, or exits with 10."""
+    def falls_short(command, text):
+        done = cluster.attempt(command)
+        assert done.returncode == 10 and text in done.stderr, done
+
+    for vault, change in ("added", "network-rule add --ip-address"), ("team", "update --network-acls-ips"):
+        cluster.kluis(f"vault create --name {vault}")
+        falls_short(f"vault {change} 192.0.2.1 --name {vault}", "has left the vault open")
+    web = "--vault-name team --name web"
+    policy = {"keyProperties": {"keyType": "EC"}, "x509CertificateProperties": {"subject": "CN=web"}}
+    cluster.kluis(f"certificate create {web} --policy", json.dumps(policy | {"issuerParameters": {"name": "Self"}}))
+    cluster.kluis(f"certificate backup {web} --file web.blob")
+    assert list(Path().glob("cluster-*.recovery"))
+    cluster.kluis(f"certificate create {web} --policy", json.dumps(policy | {"issuerParameters": {"name": "Unknown"}}))
+    falls_short(f"certificate backup {web} --file pending.blob", "pending request")
+
+
 def the_old_level_is_reported():
     until("the level to be reported", lambda: ("feature_level",) in findings("failed"))
     until("all nodes to be checked", lambda: ("restart",) in findings("passed"))
@@ -67,6 +85,7 @@ with Cluster(*sys.argv[1:3]) as cluster:
     RESTARTERS = [(OLD.source, OLD.kluis), (OLD.source, cluster.kluis_path), (TOP, cluster.kluis_path)]
     cluster.cluster_settings = STEADY_LEADER
     cluster.create()
+    an_old_node_hides_nothing()
     cluster.kluisd_path = KLUISD
     cluster.restart(1)
     cluster.lead(1)

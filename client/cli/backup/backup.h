@@ -12,6 +12,8 @@
  * cluster/backup if `vault` is NULL. *path receives the file's path, valid until the command ends,
  * or NULL if a node's release is too old to export it. */
 int kl_cli_recovery_keep(struct kl_cli *cli, const char *vault, const char *dir, const char **path);
+/* Returns true if the cluster knows of an outside copy of its backup keys. Needs the same permission. */
+bool kl_cli_recovery_is_saved(struct kl_cli *cli, const char *vault);
 /* Updates the recovery file beside the vault backup `backup`, which has just been written. */
 int kl_cli_recovery_beside(struct kl_cli *cli, const char *vault, const char *backup);
 /* Stores the recovery file `bytes` in `dir`, and sets *path. *seen starts at 0. If it changes, the

@@ -3,9 +3,34 @@
 #include "client/cli/commands.h"
 #include "client/cli/objects/object.h"
 #include "client/cli/output/output.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 
 #include <string.h>
+
+/* Returns true if a node of an earlier release wrote the backup. Its response has no recovery file,
+ * and does not mention a pending request. */
+static bool is_from_old_node(const struct kluis_blob *blob)
+{
+    return blob->recovery_file_len == 0;
+}
+
+/* Works like keep_key() for a node of an earlier release. Fetching its recovery file needs a
+ * permission that the caller may lack, so the backup is written in any case. */
+static void keep_key_of_old_node(struct kl_cli *cli, const char *path)
+{
+    const char *vault = kl_cli_vault_of(cli);
+    const char *dir = NULL;
+    const bool kept = strcmp(path, "-") == 0
+                          ? kl_cli_recovery_is_saved(cli, vault)
+                          : kl_cli_directory_of(cli, path, &dir) == KL_CLI_OK &&
+                                kl_cli_recovery_keep(cli, vault, dir, &path) == KL_CLI_OK;
+
+    if (!kept) {
+        kl_cli_fall_short(cli, "the key of this backup may exist only in the cluster, because the "
+                               "node runs an earlier release; run kluis operator export-recovery");
+    }
+}
 
 /* Makes sure that the key of a backup exists outside the cluster, before the backup is written.
  * `seen` is as for kl_cli_recovery_store(). */
@@ -15,10 +40,9 @@ static int keep_key(struct kl_cli *cli, const char *path, const struct kluis_blo
     const char *dir = NULL;
     int code;
 
-    if (blob->recovery_file_len == 0) {
-        return kl_cli_complain(cli, KL_CLI_OK,
-                               "warning: no recovery file was written, because the node runs an "
-                               "older release; run kluis operator export-recovery");
+    if (is_from_old_node(blob)) {
+        keep_key_of_old_node(cli, path);
+        return KL_CLI_OK;
     }
     if (strcmp(path, "-") == 0) {
         return blob->key_saved
@@ -75,6 +99,44 @@ static int deliver(struct kl_cli *cli, const char *path, const struct kluis_blob
     return kl_cli_print(cli, result, KL_CLI_COLUMNS(columns));
 }
 
+static bool has_request(struct kl_cli *cli)
+{
+    struct kluis_certificate_request *request = NULL;
+    const bool found =
+        strcmp(cli->kind->name, "certificate") == 0 &&
+        kluis_certificate_get_request(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli),
+                                      kl_cli_probe_ms(cli), &request) == KLUIS_OK &&
+        strcmp(request->status, "completed") != 0;
+
+    kluis_certificate_request_free(request);
+    return found;
+}
+
+static bool has_deleted_versions(struct kl_cli *cli)
+{
+    struct kluis_deleted_version_list *page = NULL;
+    const bool found = kluis_version_list_deleted(cli->client, cli->kind->name,
+                                                  kl_cli_vault_of(cli), kl_cli_name_of(cli), 1,
+                                                  NULL, kl_cli_probe_ms(cli), &page) == KLUIS_OK &&
+                       page->n != 0;
+
+    kluis_deleted_version_list_free(page);
+    return found;
+}
+
+/* Reports the parts of the object that the backup lacks, as far as the caller may see them. */
+static void report_left_out(struct kl_cli *cli, const struct kluis_blob *blob)
+{
+    if (is_from_old_node(blob) ? has_request(cli) : blob->request_left_out) {
+        kl_cli_fall_short(cli, "the backup lacks the certificate's pending request and its private "
+                               "key; merge or delete the request first, or use kluis vault backup");
+    }
+    if (has_deleted_versions(cli)) {
+        kl_cli_fall_short(cli, "the backup lacks the deleted versions that can still be recovered; "
+                               "recover or purge them first, or use kluis vault backup");
+    }
+}
+
 int kl_cli_object_backup(struct kl_cli *cli)
 {
     const char *path = cli->args.text[KL_OPT_FILE];
@@ -94,10 +156,8 @@ int kl_cli_object_backup(struct kl_cli *cli)
     if (code == KL_CLI_OK) {
         code = deliver(cli, path, blob);
     }
-    if (code == KL_CLI_OK && blob->request_left_out) {
-        code = kl_cli_complain(cli, KL_CLI_PARTIAL,
-                               "the backup lacks the certificate's pending request and its private "
-                               "key; merge or delete the request first, or use kluis vault backup");
+    if (code == KL_CLI_OK) {
+        report_left_out(cli, blob);
     }
     kluis_blob_free(blob);
     return code;

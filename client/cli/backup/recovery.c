@@ -215,6 +215,16 @@ int kl_cli_recovery_keep(struct kl_cli *cli, const char *vault, const char *dir,
     return code;
 }
 
+bool kl_cli_recovery_is_saved(struct kl_cli *cli, const char *vault)
+{
+    Kluis__V1__RecoveryExportRequest request = KLUIS__V1__RECOVERY_EXPORT_REQUEST__INIT;
+    Kluis__V1__RecoveryExportResponse *r = NULL;
+    const bool saved = ask_export(cli, vault, &request, 0, &r) == KLUIS_OK && r->saved;
+
+    kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
+    return saved;
+}
+
 /* The file is fetched after the backup, so that it has the key even if one was rotated meanwhile. */
 int kl_cli_recovery_beside(struct kl_cli *cli, const char *vault, const char *backup)
 {

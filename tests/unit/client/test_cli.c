@@ -808,10 +808,15 @@ TEST(cli, newest_versions)
     stage_stop(&s);
 }
 
+/* Answers like a node that has no recovery file, so that each backup exits with KL_CLI_PARTIAL. */
 static void serve_backup(struct fake_call *c)
 {
     Kluis__V1__SecretBackupResponse r = KLUIS__V1__SECRET_BACKUP_RESPONSE__INIT;
 
+    if (strcmp(c->call->method, "/kluis.v1.Secrets/Backup") != 0) {
+        fake_field(c, KL_UNIMPLEMENTED, "method", "unknown");
+        return;
+    }
     r.blob = kl_pb_bytes("blob\0bytes", 10);
     r.version_count = 3;
     fake_ok(c, &r);
@@ -828,12 +833,13 @@ TEST(cli, backup_files)
     struct stat st;
     struct run r;
     FILE *file;
+    unsigned calls;
 
     stage_start(&s, serve_backup);
     (void)snprintf(path, sizeof path, "%s/b.blob", s.dir);
     (void)snprintf(line, sizeof line, "secret backup --vault-name t -n n --file %s -o json", path);
     r = run(&s.env, line);
-    CHECK_EQ(r.code, KL_CLI_OK);
+    CHECK_EQ(r.code, KL_CLI_PARTIAL);
     CHECK(strstr(r.out, "\"versions\": 3") != NULL);
     run_free(&r);
     CHECK_EQ(stat(path, &st), 0);
@@ -841,9 +847,10 @@ TEST(cli, backup_files)
     CHECK_EQ(st.st_nlink, 1);
     CHECK_EQ(st.st_size, 10);
     write_file(path, "precious", 8);
+    calls = s.node.calls;
     r = run(&s.env, line);
     CHECK_EQ(r.code, KL_CLI_LOCAL_IO);
-    CHECK_EQ(s.node.calls, 1); /* The command failed before it requested a second backup. */
+    CHECK_EQ(s.node.calls, calls); /* The command failed before it requested a second backup. */
     run_free(&r);
     file = fopen(path, "r");
     CHECK(file != NULL && fread(text, 1, sizeof text, file) == 8);
@@ -851,7 +858,7 @@ TEST(cli, backup_files)
     CHECK_STR(text, "precious");
     (void)snprintf(line, sizeof line, "secret backup --vault-name t -n n --file %s --force", path);
     r = run(&s.env, line);
-    CHECK_EQ(r.code, KL_CLI_OK);
+    CHECK_EQ(r.code, KL_CLI_PARTIAL);
     run_free(&r);
     CHECK_EQ(stat(path, &st), 0);
     CHECK_EQ(st.st_size, 10);
