@@ -211,6 +211,23 @@ static bool find_current(struct kl_migrate_worker *w, struct kl_migrate_versions
                            "the source changed while it was read; run the command again");
 }
 
+/* Notes a signing request, which the list of versions may omit. Its key stays in the source. */
+static bool note_request(struct kl_migrate_worker *w)
+{
+    if (!kl_migrate_get(
+            w, kl_cli_format(&w->cli, "%s/%s/pending?" API, w->run->from, w->object->path))) {
+        return false;
+    }
+    if (w->http == 200 && strcmp(kl_migrate_text(w->json, "status"), "inProgress") == 0) {
+        kl_migrate_note(w->object, "a request waits to be signed, and cannot be copied; merge or "
+                                   "delete it in the source, and run the command again");
+    } else if (w->http != 200 && w->http != 404) {
+        (void)kl_migrate_refused(w, "look for a pending request");
+        kl_migrate_note(w->object, w->why);
+    }
+    return true;
+}
+
 static bool versions(struct kl_migrate_worker *w, struct kl_migrate_versions *out)
 {
     if (!walk(w, kl_cli_format(&w->cli, "%s/%s/versions" PAGED, w->run->from, w->object->path),
@@ -219,6 +236,9 @@ static bool versions(struct kl_migrate_worker *w, struct kl_migrate_versions *ou
         if (w->http != 404 || w->object->kind != KL_MIGRATE_CERTIFICATE) {
             return false;
         }
+    }
+    if (w->object->kind == KL_MIGRATE_CERTIFICATE && !w->object->incomplete && !note_request(w)) {
+        return false;
     }
     kl_migrate_versions_sort(out);
     return out->n < 2 || out->at[out->n - 2].order != out->at[out->n - 1].order ||

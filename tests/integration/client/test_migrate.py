@@ -140,6 +140,11 @@ def from_a_node(source, target):
     target.migrate(*token, "--force", code=10)
     same(target.values("new", "db"), [None, None, None, None, "again"])
 
+    # The list of versions does not show a renewal that is at its CA.
+    source.ask("old", "POST", "/certificates/web/create", {"policy": {
+        "issuer": {"name": "Unknown"}, "key_props": {"kty": "EC"}, "x509_props": {"subject": "CN=again"}}}, status=202)
+    assert "a request waits to be signed" in target.migrate(*token, code=10)["certificates/web"]["detail"]
+
 
 class Mock(http.server.ThreadingHTTPServer):
     """Answers each path with the next entry of its list, and repeats the last entry. `first` may answer
