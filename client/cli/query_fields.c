@@ -102,6 +102,9 @@ static const char *missing(json_t *in, const char *path, json_t **where)
         if (json_is_object(in) && json_object_size(in) == 0) {
             return NULL; /* An empty object, such as the tags, accepts any field name. */
         }
+        if (*path == '[' && (json_is_array(in) || json_is_null(in))) {
+            return NULL; /* A sample's lists are empty or null, so their elements are unknown. */
+        }
         in = n == 0 ? NULL : json_object_getn(in, path, n);
         if (in == NULL) {
             return path;

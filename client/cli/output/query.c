@@ -186,11 +186,12 @@ int kl_cli_query_find(struct kl_cli *cli, json_t *result, json_t **out)
                             &error);
     }
     *out = kl_cli_path(result, text);
-    return *out != NULL ? KL_CLI_OK
-                        : kl_cli_complain(cli, KL_CLI_USAGE,
-                                          "--query: there is no \"%s\" in the result; use --output "
-                                          "json to see all fields",
-                                          text);
+    return *out != NULL
+               ? KL_CLI_OK
+               : kl_cli_complain(cli, KL_CLI_USAGE,
+                                 "the command succeeded, but --query failed: there is no "
+                                 "\"%s\" in the result; use --output json to see all fields",
+                                 text);
 }
 
 /* Works like kl_cli_query_find(), but returns NULL instead of reporting an error. */
