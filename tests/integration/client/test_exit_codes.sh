@@ -54,8 +54,56 @@ kluis principal create --kind service --name maker -o json >maker.json 2>/dev/nu
 kluis vault create --name roles --enable-rbac-authorization -o none
 refused 10 'has no effect while the vault roles uses RBAC' \
     kluis vault set-policy --name roles --spn maker --secret-permissions get
-refused 10 'KLUIS_VAULT overrides' kluis configure --defaults vault=roles
-kluis configure --defaults vault=team
+refused 10 'deleted, but that has no effect' kluis vault delete-policy --name roles --spn maker
+refused 7 'give it with --spn' \
+    kluis vault set-policy --name team --object-id "$(jq -r .appId maker.json)" --secret-permissions get
+is 0 kluis vault list-policies --name team --query 'length(@)'
+
+team=$(kluis vault show --name team --query id) roles=$(kluis vault show --name roles --query id)
+assignment() { kluis role assignment "$1" --assignee maker --role "$2" --scope "$3" -o none; }
+kluis role definition create -o none \
+    --role-definition '{"Name": "Signer", "DataActions": ["Microsoft.KeyVault/vaults/keys/sign/action"]}'
+for verb in create delete; do
+    refused 10 'team uses access policies' assignment $verb 'Key Vault Secrets Officer' "$team"
+    refused 10 'team uses access policies' assignment $verb Signer "$team/keys/release"
+    assignment $verb 'Key Vault Reader' "$team"
+    assignment $verb Signer "${team%/providers/*}"
+    assignment $verb Signer "${roles^^}"
+    assignment $verb Signer "$team-to-come"
+done
+refused 10 "roles is in ${roles%/providers/*};" assignment create Reader "${roles/default/default2}"
+assignment delete Reader "${roles/default/default2}"
+
+kluis vault create --name open --default-action Allow --network-acls-ips 10.1.0.5 -o none 2>/dev/null
+refused 10 'default action is Allow' kluis vault network-rule remove --name open --ip-address 10.1.0.5
+
+# ---- settings that a variable overrides
+for setting in vault=roles endpoint=other:7400 ca_file=other token_file=other; do
+    name=${setting%=*}
+    refused 10 "KLUIS_${name^^} overrides" kluis configure --defaults $setting
+done
+KLUIS_TOKEN_FILE='' KLUIS_CLIENT_ID=app refused 10 'KLUIS_CLIENT_ID overrides' kluis configure --defaults token_file=other
+kluis configure --defaults vault=team endpoint="$KLUIS_ENDPOINT" ca_file=./node/ca.crt 'token_file=~/node/admin.token'
+kluis configure --defaults endpoint= ca_file= token_file=
+
+# ---- concurrent changes
+# together COMMAND ENDING...: runs kluis COMMAND with each ending at the same time.
+together() {
+    local pids=() each
+    for each in "${@:2}"; do
+        # shellcheck disable=SC2086 # several words
+        kluis $1 $each -o none &
+        pids+=($!)
+    done
+    for each in "${pids[@]}"; do wait "$each"; done
+}
+for n in 1 2 3; do
+    kluis vault create --name "raced$n" -o none
+    together "vault set-policy --name raced$n --spn maker" --{secret,key,certificate}'-permissions get'
+    is $'get\nget\nget' kluis vault list-policies --name "raced$n" --query '[0].permissions.*[]' -o tsv
+    together "configure --profile raced$n --defaults" vault=team output=tsv endpoint="$KLUIS_ENDPOINT"
+    is 3 grep -c = "raced$n"
+done
 
 # ---- a creator who may not set access policies
 kluis role definition create -o none --role-definition '{"Name": "Maker",
@@ -68,6 +116,24 @@ as_maker() {
 }
 refused 10 'the vault was created, but your access policy' as_maker kluis vault create --name made --only-show-errors
 as_maker kluis vault create --name made2 --no-self-perms -o none
+
+# ---- a login as the service that the variables name
+jq -r .password maker.json >maker.secret
+login=(kluis login --service-principal -u "$(jq -r .appId maker.json)" --password-file maker.secret -o none)
+as_maker "${login[@]}"
+refused 10 'KLUIS_CLIENT_ID takes' as_maker env KLUIS_CLIENT_ID=other "${login[@]}"
+refused 10 'KLUIS_CLIENT_ID takes' as_maker env -u KLUIS_CLIENT_SECRET "${login[@]}"
+kluis logout
+
+# ---- an inherited spelling, for a caller that cannot look it up
+kluis vault set-policy --name team --spn maker --secret-permissions get -o none
+db=outdated refused 4 'give --allow db' as_maker kluis exec --secrets db -- true
+db=outdated is s3cret as_maker kluis exec --secrets db --allow db -- printenv db
+db=mine is mine kluis exec --secrets db -- printenv db
+
+# ---- queries
+is sign kluis key show --name release --query 'key.keyOps[0]'
+refused 2 'the command succeeded' kluis secret set --name written --value x --query tags.owner
 
 # ---- each backup's name sorts after the earlier ones, even after --keep has removed them
 mkdir backups
