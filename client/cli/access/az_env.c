@@ -676,7 +676,8 @@ int kl_cli_az_env(struct kl_cli *cli)
     if (p.lacks_variables &&
         (kl_cli_prints_member(cli, all, "environment") ||
          (given[KL_OPT_QUERY] && strstr(cli->args.text[KL_OPT_QUERY], "environment") != NULL))) {
-        kl_cli_fall_short(cli, "the variables are incomplete; see the warnings");
+        kl_cli_fall_short(cli, "the variables are incomplete; see the warnings%s",
+                          given[KL_OPT_QUIET] ? " without --only-show-errors" : "");
     }
     if (given[KL_OPT_JSON] && !given[KL_OPT_QUERY]) {
         cli->settings.output = KL_OUTPUT_JSON;

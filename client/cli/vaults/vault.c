@@ -549,7 +549,8 @@ int kl_cli_vault_update(struct kl_cli *cli)
 
     if (a->given[KL_OPT_PURGE_PROTECTION] && !update.enable_purge_protection) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
-                               "purge protection cannot be turned off once it is on");
+                               "--enable-purge-protection accepts only true, because purge "
+                               "protection cannot be turned off; omit the option");
     }
     code = fetch_and_check_place(cli, false);
     if (code != KL_CLI_OK) {
