@@ -9,7 +9,7 @@
 #include <string.h>
 
 /* Returns true if a node of an earlier release wrote the backup. Its response has no recovery file,
- * and does not mention a pending request. */
+ * and does not mention what it leaves out. */
 static bool is_from_old_node(const struct kluis_blob *blob)
 {
     return blob->recovery_file_len == 0;
@@ -124,14 +124,14 @@ static bool has_deleted_versions(struct kl_cli *cli)
     return found;
 }
 
-/* Reports the parts of the object that the backup lacks, as far as the caller may see them. */
+/* Reports the parts of the object that the backup lacks. An earlier release must be asked for them. */
 static void report_left_out(struct kl_cli *cli, const struct kluis_blob *blob)
 {
     if (is_from_old_node(blob) ? has_request(cli) : blob->request_left_out) {
         kl_cli_fall_short(cli, "the backup lacks the certificate's pending request and its private "
                                "key; merge or delete the request first, or use kluis vault backup");
     }
-    if (has_deleted_versions(cli)) {
+    if (is_from_old_node(blob) ? has_deleted_versions(cli) : blob->versions_left_out) {
         kl_cli_fall_short(cli, "the backup lacks the deleted versions that can still be recovered; "
                                "recover or purge them first, or use kluis vault backup");
     }
