@@ -280,18 +280,22 @@ int kl_cli_items_read(struct kl_cli *cli, struct kl_cli_items *items)
 
 /* ---------------------------------------------------------------- writing */
 
-/* Returns a JSON object whose keys are the lower-case names of the deleted secrets. It is empty if
- * the caller may not list them; the write then reports the conflict. */
-static json_t *deleted_names(struct kl_cli *cli, const char *vault)
+/* Adds the lower-case names of the deleted secrets to a JSON object. Adds none if the caller may not
+ * list them; the write then reports the conflict. Returns an exit code. */
+static int find_deleted(struct kl_cli *cli, const char *vault, json_t *names)
 {
-    json_t *names = kl_cli_must(json_object());
     const char *token = NULL;
 
     do {
         struct kluis_secret_list *page = NULL;
+        const enum kluis_status st =
+            kluis_secret_list_deleted(cli->client, vault, KL_PAGE_MAX, token, 0, &page);
 
-        if (kluis_secret_list_deleted(cli->client, vault, KL_PAGE_MAX, token, 0, &page) !=
-            KLUIS_OK) {
+        if (st == KLUIS_NOT_FOUND) { /* With --force, nothing else has looked for the vault. */
+            cli->args.text[KL_OPT_VAULT_NAME] = vault;
+            return kl_cli_failed(cli, st);
+        }
+        if (st != KLUIS_OK) {
             break;
         }
         for (size_t i = 0; i < page->n; i++) {
@@ -300,7 +304,7 @@ static json_t *deleted_names(struct kl_cli *cli, const char *vault)
         token = page->next == NULL ? NULL : kl_cli_format(cli, "%s", page->next);
         kluis_secret_list_free(page);
     } while (token != NULL);
-    return names;
+    return KL_CLI_OK;
 }
 
 int kl_cli_items_look(struct kl_cli *cli, struct kl_cli_items *items)
@@ -317,7 +321,8 @@ int kl_cli_items_look(struct kl_cli *cli, struct kl_cli_items *items)
                                "UNAVAILABLE: nothing was written, because only a node without a "
                                "leader has answered; run the command again when there is a leader");
     }
-    deleted = deleted_names(cli, items->at[0].vault);
+    deleted = kl_cli_must(json_object());
+    code = find_deleted(cli, items->at[0].vault, deleted);
     for (size_t i = 0; i < items->n; i++) {
         const struct kl_cli_item *item = &items->at[i];
 

@@ -120,32 +120,37 @@ static void warn_of_changed_names(struct kl_cli *cli, const struct kl_cli_items 
     }
 }
 
-/* Returns true if the stored secret already has the item's value and maps to the item's key. */
-static bool is_there(struct kl_cli *cli, const struct kl_cli_item *item, enum kl_cli_form form)
+/* Returns true if the stored secret already has the item's value. */
+static bool has_value(struct kl_cli *cli, const struct kl_cli_item *item, enum kl_cli_form form)
 {
     const struct kluis_secret *s = item->found;
-    const char *tag = kl_cli_tag_of(s, KL_CLI_KEY_TAG);
     struct kl_bytes value = kl_bytes_of(s->value, s->value_len);
 
-    if (form == KL_FORM_FOLDER && kl_cli_value_convert(cli, s, &value) != NULL) {
-        return false;
-    }
-    return kl_bytes_eq(value, item->value) &&
-           ((tag != NULL && strcmp(tag, item->key) == 0) ||
-            strcmp(kl_cli_key_of(cli, s->name, tag, form), item->key) == 0);
+    return (form != KL_FORM_FOLDER || kl_cli_value_convert(cli, s, &value) == NULL) &&
+           kl_bytes_eq(value, item->value);
+}
+
+/* Returns true if the stored secret maps to the item's key. */
+static bool has_key(struct kl_cli *cli, const struct kl_cli_item *item, enum kl_cli_form form)
+{
+    const char *tag = kl_cli_tag_of(item->found, KL_CLI_KEY_TAG);
+
+    return (tag != NULL && strcmp(tag, item->key) == 0) ||
+           strcmp(kl_cli_key_of(cli, item->found->name, tag, form), item->key) == 0;
 }
 
 /* Decides whether the item must be written, and sets its options. The new version keeps the
- * content type and tags of the previous one, but not its dates or encoding, which described the
- * old value. */
+ * content type and tags of the previous one, but not its encoding. It keeps the dates only
+ * with the value that they describe. */
 static int plan_import(struct kl_cli *cli, struct kl_cli_item *item, enum kl_cli_form form)
 {
     const struct kluis_secret none = {.name = item->name};
     const struct kluis_secret *last = item->found == NULL ? &none : item->found;
     struct kluis_tag *tags = kl_cli_alloc(cli, (last->tags_n + 1) * sizeof *tags);
+    const bool same_value = item->found != NULL && has_value(cli, item, form);
     size_t n = 0;
 
-    item->unchanged = item->found != NULL && is_there(cli, item, form);
+    item->unchanged = same_value && has_key(cli, item, form);
     for (size_t i = 0; i < last->tags_n; i++) {
         if (strcmp(last->tags[i].key, KL_CLI_KEY_TAG) != 0 &&
             strcmp(last->tags[i].key, KL_CLI_ENCODING_TAG) != 0) {
@@ -156,8 +161,12 @@ static int plan_import(struct kl_cli *cli, struct kl_cli_item *item, enum kl_cli
         strcmp(kl_cli_key_of(cli, last->name, NULL, form), item->key) != 0) {
         tags[n++] = (struct kluis_tag){KL_CLI_KEY_TAG, item->key};
     }
-    item->options = (struct kluis_secret_options){
-        .content_type = last->content_type, .tags = tags, .tags_n = n};
+    item->options =
+        (struct kluis_secret_options){.content_type = last->content_type,
+                                      .tags = tags,
+                                      .tags_n = n,
+                                      .not_before_s = same_value ? last->not_before_s : 0,
+                                      .expires_s = same_value ? last->expires_s : 0};
     return item->unchanged || n <= KL_TAGS_MAX
                ? KL_CLI_OK
                : kl_cli_complain(

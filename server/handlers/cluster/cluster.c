@@ -356,6 +356,18 @@ static void start_transfer(struct kl_call *call, kl_group_done_fn done, void *ar
     kl_group_transfer(call->group, req->to_node_id, done, arg);
 }
 
+static bool has_one_voter(struct kl_call *call)
+{
+    struct kl_group_status status;
+    size_t voters = 0;
+
+    kl_group_status(call->group, &status);
+    for (size_t i = 0; i < status.members_n; i++) {
+        voters += status.members[i].role == KL_RAFT_VOTER;
+    }
+    return voters == 1 && kl_group_leader(call->group) == call->node->node_id;
+}
+
 enum kl_status kl_plan_cluster_transfer(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__ClusterTransferRequest *req = (const void *)call->request;
@@ -367,6 +379,10 @@ enum kl_status kl_plan_cluster_transfer(struct kl_call *call, struct kl_plan *pl
         !call->node->connected(call->node->ctx, req->to_node_id)) {
         return kl_call_field(call, KL_QUORUM, "to_node_id",
                              "the leader is not connected to this node");
+    }
+    if (req->to_node_id == 0 && has_one_voter(call)) {
+        return kl_call_field(call, KL_NOT_ALLOWED, "to_node_id",
+                             "the group has no other voter that could lead; add a node first");
     }
     if (st == KL_OK) {
         *plan = (struct kl_plan){

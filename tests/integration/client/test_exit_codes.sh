@@ -35,6 +35,17 @@ DB=outdated is s3cret kluis exec --allow DB -- printenv DB
 DB=outdated is s3cret kluis exec --secrets DB=db -- printenv DB
 DB=outdated is mine kluis exec --allow DB -- env DB=mine printenv DB
 
+# ---- an import that changes only a name's spelling, and a dry run without a vault
+kluis secret set --name api-key --value same --expires 2090-01-01 -o none
+kluis secret import --file - -o none <<<'api_key=same' 2>/dev/null
+is 2090-01-01T00:00:00Z kluis secret show --name api-key --query attributes.expires
+refused 3 nosuch kluis secret import --vault-name nosuch --file - --dry-run --force <<<'A=1'
+refused 3 nosuch kluis secret copy --name api-key --to-vault nosuch --dry-run --force
+kluis secret delete --name api-key -o none
+
+# ---- a transfer of the leadership without another node
+refused 4 'no other voter' kluis cluster transfer --group 1
+
 # ---- a value that is not text
 printf 'p\344ss' | kluis secret set --name latin --file - -o none 2>/dev/null
 for output in '--query value' '-o json' '-o tsv' '--query {v:value}' '--encoding utf-8'; do
