@@ -18,7 +18,9 @@
 #include "common/os/os.h"
 
 #include <errno.h>
+#include <libgen.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 /* ---- the file ---- */
@@ -79,6 +81,17 @@ static int write_failed(struct kl_cli *cli, const char *path)
     return kl_cli_complain(cli, KL_CLI_LOCAL_IO, "cannot write %s: %s", path, strerror(errno));
 }
 
+/* Lets root give the file to the owner of its directory, such as a node's backup_dir. That user's own
+ * backups would otherwise fail, because they must read the file. Only the seal opens it. */
+static void hand_over(const struct kl_cli *cli, int fd, const char *dir)
+{
+    struct stat s;
+
+    if (geteuid() == 0 && !cli->args.given[KL_OPT_OWNER] && stat(dir, &s) == 0) {
+        (void)!fchown(fd, s.st_uid, (gid_t)-1);
+    }
+}
+
 /* Writes the file under the name `path` if check_existing() agrees. Sets *fixed, and changes
  * nothing, if the storage forbids replacing the file that is there. `fixed` may be NULL. */
 static int store_as(struct kl_cli *cli, const char *next, const char *path, struct kl_bytes bytes,
@@ -96,6 +109,7 @@ static int store_as(struct kl_cli *cli, const char *next, const char *path, stru
         (code = kl_cli_set_access(cli, work.fd, path, kl_cli_file_access(cli))) != KL_CLI_OK) {
         goto out;
     }
+    hand_over(cli, work.fd, dirname(kl_cli_strdup(cli, path)));
     if (!kl_os_write_all(work.fd, bytes) || !kl_os_sync_file(work.fd)) {
         code = write_failed(cli, path);
     } else if (rename(work.path, path) == 0) {

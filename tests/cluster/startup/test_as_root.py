@@ -62,6 +62,7 @@ def leaves_no_files_of_root(c):
     assert "running as the user nobody" in c.daemon("--init").stderr
     assert c.serve("cluster backup --file backup") == capabilities("self") & IPC_LOCK
     hand_over("backup")
+    c.serve("operator export-recovery --directory .")
     assert owners() == {NOBODY}
     os.remove("data-1/lock")
     c.daemon("recover --report")
