@@ -21,7 +21,7 @@ void kl_portal_preflight(struct kl_exchange *x)
         x, 204,
         "Access-Control-Allow-Methods: GET, PUT, POST, PATCH, DELETE\r\n"
         "Access-Control-Allow-Headers: Authorization, Content-Type, x-ms-client-request-id, "
-        "If-Match\r\n"
+        "If-Match, If-None-Match\r\n"
         "Access-Control-Max-Age: 600\r\n",
         NULL);
 }

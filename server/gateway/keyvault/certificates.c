@@ -144,6 +144,11 @@ static void add_bundle(struct kl_exchange *x, const Kluis__V1__Certificate *c, j
     if (c->policy != NULL) {
         (void)json_object_set_new(to, "policy", kl_policy_json(x, c->name, c->policy));
     }
+    if (c->policy != NULL && c->attributes != NULL && kl_data_wants_details(x)) {
+        (void)json_object_set_new(to, "authority", json_boolean(c->policy->authority));
+        (void)json_object_set_new(to, "policyChanged",
+                                  json_boolean(c->policy->updated_ms > c->attributes->created_ms));
+    }
 }
 
 json_t *kl_certificate_json(struct kl_exchange *x, const ProtobufCMessage *object,
@@ -229,8 +234,6 @@ void kl_certificate_failed(struct kl_exchange *x, const char *doing, enum kl_sta
     if (status == KL_ALREADY_EXISTS && limit[0] != '\0') {
         kl_gate_refuse(x, 409, "Conflict", NULL, "The name of certificate %s is in use: %s.",
                        x->args[0], limit);
-    } else if (status == KL_FORBIDDEN && strcmp(field, "ca_permission") == 0) {
-        kl_gate_refuse(x, 403, "Forbidden", "ForbiddenByPolicy", "Access denied: %s.", limit);
     } else if ((status == KL_INVALID_ARGUMENT || status == KL_TOO_LARGE) && limit[0] != '\0' &&
                strcmp(field, "name") != 0) {
         kl_gate_refuse(x, info->http_code, info->azure, NULL,

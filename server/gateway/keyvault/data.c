@@ -465,6 +465,11 @@ bool kl_data_has_old_node(const struct kl_exchange *x)
     return false;
 }
 
+bool kl_data_wants_details(struct kl_exchange *x)
+{
+    return strcmp(kl_gate_query(x, "details"), "true") == 0;
+}
+
 /* ---- errors ---- */
 
 struct words {
@@ -499,8 +504,14 @@ static void not_found(struct kl_exchange *x, enum kl_data_kind kind, bool delete
                    version ? x->args[1] : "", w->one);
 }
 
-static void forbidden(struct kl_exchange *x, const char *doing, const struct words *w)
+static void forbidden(struct kl_exchange *x, const char *doing, const struct words *w,
+                      const Kluis__V1__Reply *reply)
 {
+    if (strcmp(kl_gate_field(reply), "ca_permission") == 0) {
+        kl_gate_refuse(x, 403, "Forbidden", "ForbiddenByPolicy", "Access denied: %s.",
+                       kl_gate_explanation(reply));
+        return;
+    }
     kl_gate_refuse(x, 403, "Forbidden", "ForbiddenByPolicy",
                    "The user, group or application does not have %s %s permission on key vault "
                    "'%s'. For help resolving this issue, please see "
@@ -599,7 +610,7 @@ void kl_data_failed(struct kl_exchange *x, enum kl_data_kind kind, const char *d
         if (strcmp(kl_gate_field(reply), "firewall") == 0) {
             kl_gate_failed(x, status, reply);
         } else {
-            forbidden(x, doing, w);
+            forbidden(x, doing, w, reply);
         }
         return;
     case KL_INVALID_ARGUMENT:

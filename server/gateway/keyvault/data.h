@@ -122,6 +122,8 @@ void kl_data_answer_list(struct kl_exchange *x, json_t *values, const char *next
 
 /* Returns true if a node that could get the call runs a release from before feature level 12. */
 bool kl_data_has_old_node(const struct kl_exchange *x);
+/* Returns true if the query has details=true, which asks for members that Azure's answers lack. */
+bool kl_data_wants_details(struct kl_exchange *x);
 
 /* ---- errors ---- */
 

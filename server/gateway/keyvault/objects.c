@@ -115,6 +115,18 @@ static void answer_list(struct kl_exchange *x, const ProtobufCMessage *response)
     kl_data_answer_list(x, values, *next);
 }
 
+static void answer_backup(struct kl_exchange *x, const ProtobufCMessage *response)
+{
+    const ProtobufCBinaryData *blob = field(response, "blob");
+    const protobuf_c_boolean *left_out = field(response, "request_left_out");
+    json_t *out = json_pack("{s:o}", "value", kl_data_bytes_json(*blob));
+
+    if (left_out != NULL && kl_data_wants_details(x)) {
+        (void)json_object_set_new(out, "requestLeftOut", json_boolean(*left_out));
+    }
+    kl_gate_answer(x, 200, "", out);
+}
+
 /* Returns a new RPC request with the vault, name and version from the URL, or NULL if memory runs
  * out. */
 static ProtobufCMessage *request_of(struct kl_exchange *x, const struct kl_method *method)
@@ -187,7 +199,6 @@ static void answered(struct kl_exchange *x, enum kl_status status, const Kluis__
 {
     const struct method *m = method_of(x);
     const bool gets_secret = x->route->what == WHAT(KL_DATA_SECRET, GET);
-    const ProtobufCBinaryData *blob;
     const ProtobufCMessage *object;
     json_t *out;
 
@@ -203,8 +214,7 @@ static void answered(struct kl_exchange *x, enum kl_status status, const Kluis__
     } else if (m == &methods[PURGE]) {
         kl_gate_answer(x, 204, "", NULL);
     } else if (m == &methods[BACKUP]) {
-        blob = field(response, "blob");
-        kl_gate_answer(x, 200, "", json_pack("{s:o}", "value", kl_data_bytes_json(*blob)));
+        answer_backup(x, response);
     } else if (m->shape < KL_SHAPE_BUNDLE) {
         answer_list(x, response);
     } else {
