@@ -1,11 +1,11 @@
 // A vault's Access page, which shows and edits its access policies and role assignments.
 import { graph, ifForbidden, lastPart, management, whoami } from './api.js';
-import { ask, checkbox, group, input, select } from './dialog.js';
+import { ask, checkbox, consentField, group, input, select } from './dialog.js';
 import {
   actions, badge, button, code, done, failure, h, heading, link, nothing, notice, refreshButton, table,
 } from './dom.js';
 import { askForRole, ifLacking, scopeOfVault } from './errors.js';
-import { principalOf } from './groups.js';
+import { UUID, principalOf } from './groups.js';
 import { KINDS } from './kinds.js';
 import { changeVault, findVault } from './vaults.js';
 
@@ -39,6 +39,22 @@ async function namesOf(ids) {
 
 const principalField = () => input('Principal', 'principal', { required: true, hint: 'The name or object id of a user, group or service.' });
 
+// Returns the object id for a policy. The API stores any id in a policy, but only an object id grants anything.
+async function holderOf(data, consent) {
+  const id = await principalOf(data, ASSIGNEES);
+  if (!UUID.test(data.get('principal').trim())) return id;
+  try {
+    const [found] = (await graph.call('POST', '/v1.0/directoryObjects/getByIds', { ids: [id] })).value;
+    const holder = found ?? (await graph.all(`/v1.0/servicePrincipals?$filter=appId eq '${id}'`))[0];
+    if (!holder) throw new Error('Principal: no user, group or service principal has this id.');
+    return holder.id;
+  } catch (error) {
+    if (error.status !== 403) throw error;
+    consent(data, `You may not look up principals, so check ${id} yourself. A policy for a client id or a mistyped id has no effect.`, []);
+    return id;
+  }
+}
+
 const removeButton = (about, work) =>
   button('Remove', () => ask({
     title: `Remove ${about}`,
@@ -63,15 +79,16 @@ function editPolicy(vault, title, policy) {
     const box = (value) => checkbox(value === 'all' ? 'all but purge' : value, kind.path, { value, checked: given.includes(value) });
     return group(kind.title, h('div', { class: 'boxes' }, [...new Set([...PERMISSIONS[kind.path], ...given])].map(box)));
   }
+  const consent = consentField('This is the object id', 'Nothing has been saved yet.');
   ask({
     title,
-    fields: [!policy && principalField(), KINDS.map(boxes)],
+    fields: [!policy && principalField(), KINDS.map(boxes), consent.field],
     submit: 'Save',
     async work(data) {
       if (!KINDS.some(({ path }) => data.has(path))) throw new Error('Choose at least one permission.');
       await changePolicy(vault, policy ? 'replace' : 'add', {
         tenantId: whoami().tenant,
-        objectId: policy?.objectId ?? (await principalOf(data, ASSIGNEES)),
+        objectId: policy?.objectId ?? (await holderOf(data, consent.require)),
         permissions: Object.fromEntries(KINDS.map(({ path }) => [path, data.getAll(path)])),
       });
       done('Saved the policy.');
@@ -107,13 +124,21 @@ const ifNoAssigner = (role, scope) => ifLacking(whoami().id,
   DATA_ROLES.test(role) ? 'Key Vault Data Access Administrator' : 'Role Based Access Control Administrator', scope);
 
 function assignRole(vault, roles) {
-  const options = roles.map((role) => [role.id, role.properties.roleName]).sort((a, b) => a[1].localeCompare(b[1]));
+  // Purging a vault needs its role at the subscription or above.
+  const options = roles.map((role) => [role.id, role.properties.roleName])
+    .filter(([, name]) => name !== 'Key Vault Purge Operator').sort((a, b) => a[1].localeCompare(b[1]));
+  const isForData = (id) => roles.find((role) => role.id === id).properties.permissions.some(({ dataActions }) => dataActions.length > 0);
+  const consent = consentField('Assign it for a later switch to roles', 'Nothing has been saved yet.');
   ask({
     title: `Assign a role in ${vault.name}`,
-    fields: [principalField(), select('Role', 'role', [['', 'Choose…'], ...options])],
+    fields: [principalField(), select('Role', 'role', [['', 'Choose…'], ...options]), consent.field],
     submit: 'Assign',
     async work(data) {
       const properties = { principalId: await principalOf(data, ASSIGNEES), roleDefinitionId: data.get('role') };
+      if (!vault.properties.enableRbacAuthorization && isForData(data.get('role'))) {
+        consent.require(data, 'This role has no effect on secrets, keys and certificates while the vault uses access policies. ' +
+          'To grant access now, choose Cancel and Add policy.', []);
+      }
       await management.call('PUT', `${vault.id}${AUTHORIZATION}/roleAssignments/${crypto.randomUUID()}`, { properties })
         .catch(ifNoAssigner(new Map(options).get(data.get('role')), vault.id));
       done('Assigned the role.');

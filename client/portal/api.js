@@ -8,6 +8,8 @@ const PAUSES_MS = [250, 1000, 2000, 4000];
 const RETRY_MS = 20_000; // A node itself waits 30 s for a leader, so such a failure is final.
 const ANSWER_MS = 120_000;
 const RENEW_BEFORE_MS = 60_000;
+const MAY_BE_SAVED = 'The change may have been saved, so check before you repeat it.';
+const READING_POST = /^\/\w+\/[^/]+\/(backup|getByIds)$/;
 
 // Returns a catch() handler that turns a 403 error into `value` and rethrows any other error.
 export const ifForbidden = (value) => (error) => {
@@ -45,8 +47,10 @@ export function withEtagOf(body, derived) {
 }
 
 // Sends a request. Retries while the node is unreachable or busy, unless `ended` is aborted.
-async function send(url, options, ended) {
+// The error of a write has `mayBeSaved` if its outcome is unknown.
+async function send(url, options, ended, isWrite) {
   const left = countdown(RETRY_MS);
+  let unanswered = false;
   for (let attempt = 0; ; attempt++) {
     const signal = AbortSignal.any([AbortSignal.timeout(ANSWER_MS), ended]);
     let error;
@@ -55,12 +59,16 @@ async function send(url, options, ended) {
       const body = JSON.parse((await response.text()) || 'null');
       if (body && response.headers.has('ETag')) etags.set(body, response.headers.get('ETag'));
       if (response.ok) return body;
-      error = errorOf(response.status, body, options.method);
+      error = errorOf(response.status, body, options.method, url.pathname);
     } catch {
       error = new ApiError(0, `${url.host} does not answer, or this browser does not trust its certificate.`);
     }
     ended.throwIfAborted();
-    if (![0, 429, 503].includes(error.status) || attempt === PAUSES_MS.length || left() < 0) throw error;
+    const isTemporary = [0, 429, 503].includes(error.status);
+    unanswered ||= error.status === 0;
+    if (isWrite && isTemporary && unanswered) error.message = error.message.replace(/$/m, ` ${MAY_BE_SAVED}`);
+    error.mayBeSaved = isWrite && ((isTemporary && unanswered) || [503, 504].includes(error.status));
+    if (!isTemporary || attempt === PAUSES_MS.length || left() < 0) throw error;
     await new Promise((resolve) => setTimeout(resolve, PAUSES_MS[attempt]));
   }
 }
@@ -166,7 +174,8 @@ class Host {
         'x-ms-client-request-id': crypto.randomUUID(), // lets the server apply a retried write only once
         ...conditions,
       };
-      return await send(url, { method, headers, body: JSON.stringify(body) }, own.life.signal);
+      const isWrite = method !== 'GET' && !READING_POST.test(url.pathname);
+      return await send(url, { method, headers, body: JSON.stringify(body) }, own.life.signal, isWrite);
     } catch (error) {
       if (error.status === 401 && session === own) signOut('Your session has ended. Sign in again.');
       if (session === own) advise(error, () => adviceFor(this, method, url, error));

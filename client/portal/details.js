@@ -1,10 +1,10 @@
 // Reads the facts about a key or certificate that its list of versions lacks. Each needs a further
 // permission, so a failed call becomes a remark in place of its facts, and the page still works.
 import { ifForbidden, lastPart, management, vaultHost, withEtagOf } from './api.js';
-import { badge, code, count, quiet, remark } from './dom.js';
+import { badge, button, code, count, fill, h, quiet, remark, time } from './dom.js';
 import { fromBase64 } from './files.js';
 import { findVault } from './vaults.js';
-import { namesOf } from './x509.js';
+import { readCertificate } from './x509.js';
 
 const OPERATIONS = { wrapKey: 'Wrap key', unwrapKey: 'Unwrap key' };
 const DATE_UNITS = { Y: 'year', M: 'month', W: 'week', D: 'day' };
@@ -22,10 +22,19 @@ const missing = (title, permission) => (error) => ({
 
 // Puts an ISO 8601 duration into words, such as "1 year and 6 months" for P1Y6M.
 function spanText(span) {
-  const [date, time = ''] = span.split('T');
+  const [date, clock = ''] = span.split('T');
   const parts = (text, units) => [...text.matchAll(/(\d+)([A-Z])/g)]
     .filter(([, n]) => n > 0).map(([, n, letter]) => count(Number(n), units[letter]));
-  return new Intl.ListFormat('en-GB').format([...parts(date, DATE_UNITS), ...parts(time, TIME_UNITS)]);
+  return new Intl.ListFormat('en-GB').format([...parts(date, DATE_UNITS), ...parts(clock, TIME_UNITS)]);
+}
+
+// Returns the Unix time that is an ISO 8601 duration after `seconds`.
+function after(seconds, span) {
+  const [date, clock = ''] = span.split('T');
+  const n = (text, letter) => Number(text.match(`(\\d+)${letter}`)?.[1] ?? 0);
+  const end = new Date(seconds * 1000);
+  end.setUTCMonth(end.getUTCMonth() + 12 * n(date, 'Y') + n(date, 'M'), end.getUTCDate() + 7 * n(date, 'W') + n(date, 'D'));
+  return end.getTime() / 1000 + 3600 * n(clock, 'H') + 60 * n(clock, 'M') + n(clock, 'S');
 }
 
 // The cluster neither rotates nor renews an object while its current version is disabled.
@@ -50,14 +59,15 @@ async function aesBits(vault, name, version) {
 
 // Returns the type, size or curve, and operations of a key's current version, named as in a request
 // to create it, and the `lifetime` that its rotation policy gives new versions. The size of an AES
-// key and the lifetime are undefined if they cannot be read.
+// key is undefined if it cannot be read. The lifetime is null if the policy cannot be read.
 export async function keySettings(vault, name) {
   const bundle = await vaultHost(vault).get(`/keys/${name}`);
   const { kid, kty, crv, n, key_ops } = bundle.key;
   const key_size = kty.startsWith('oct')
     ? await aesBits(vault, name, lastPart(kid)).catch(() => undefined)
     : n && modulusBits(n);
-  const span = (await vaultHost(vault).get(`/keys/${name}/rotationpolicy`).catch(ifForbidden()))?.attributes.expiryTime;
+  const span = await vaultHost(vault).get(`/keys/${name}/rotationpolicy`)
+    .then(({ attributes }) => attributes.expiryTime ?? undefined, ifForbidden(null));
   return withEtagOf(bundle, { kty, crv, key_size, key_ops, lifetime: span && spanText(span) });
 }
 
@@ -92,9 +102,12 @@ async function rotationFacts(vault, name, current) {
     : `${spanText(trigger.timeBeforeExpiry)} before expiry`);
   const never = trigger?.timeBeforeExpiry && !current.attributes.exp && [badge('Never rotates', 'warn'),
     remark(`The policy rotates ${when}, but the current version has no expiry. Set one with Edit dates, or generate a version.`)];
+  const due = trigger?.timeAfterCreate && after(current.attributes.created, trigger.timeAfterCreate);
+  const late = current.attributes.exp < due && [' ', badge('Expires first', 'warn'),
+    remark(['The current version expires before its rotation on ', time(due), '. Extend it with Edit dates, or generate a version.'])];
   return {
     Rotation: [
-      never || (when ? [`Automatic, ${when}`, pausedBadge(current)] : 'Not automatic'),
+      never || (when ? [`Automatic, ${when}`, pausedBadge(current), late] : 'Not automatic'),
       attributes.expiryTime && remark(`New versions expire after ${spanText(attributes.expiryTime)}.`),
     ],
   };
@@ -121,27 +134,38 @@ function renewal({ issuer, lifetime_actions: actions }, current) {
     remark('If the issuer is outside kluis, you must have the request signed and merge the result.')];
 }
 
-// The API has this property only in the policy. A version keeps the value that it was made with.
-const exportability = ({ key_props, attributes }, current) => [
-  key_props.exportable ? 'Exportable: it can be read from the certificate’s secret' : 'Not exportable',
-  current.x5t && attributes.updated > current.attributes.created &&
-    remark('This is the policy for new versions. It has changed since the current version was made.'),
-];
+const exportText = (exportable) => (exportable ? 'Exportable: it can be read from the certificate’s secret' : 'Not exportable');
 
-// Returns a certificate's policy, with the member `preserveCertOrder` of its current version.
+// A version keeps the value that it was made with, but the API has it only in the policy. After a
+// change of the policy, only the version's secret tells, and the portal reads that only on request.
+function exportability(vault, { policy: { key_props, attributes }, policyChanged, sid }, current) {
+  if (!current.x5t || !(policyChanged ?? attributes.updated >= current.attributes.created)) return exportText(key_props.exportable);
+  async function check() {
+    const { value } = await vaultHost(vault).get(`${new URL(sid).pathname}?outContentType=application/x-pem-file`);
+    fill(answer, exportText(value.includes('PRIVATE KEY-----')));
+  }
+  const answer = h('div', { role: 'status' }, badge('May be exportable', 'warn'),
+    remark('The policy has changed since this version was made. Check reads the secret without showing it.'),
+    button('Check', check, { about: 'the private key' }));
+  return [answer, remark(`The policy makes new keys ${key_props.exportable ? '' : 'non-'}exportable.`)];
+}
+
+// Returns a certificate's policy, with the member `preserveCertOrder` of its current version, that
+// version as `leaf`, and whether the certificate is an `authority` that issuers can use.
 export async function certificateSettings(vault, name) {
   const policy = await vaultHost(vault).get(`/certificates/${name}/policy`);
-  const { preserveCertOrder } = await vaultHost(vault).get(`/certificates/${name}`);
-  return withEtagOf(policy, { ...policy, preserveCertOrder });
+  const { preserveCertOrder, authority, cer } = await vaultHost(vault).get(`/certificates/${name}?details=true`);
+  return withEtagOf(policy, { ...policy, preserveCertOrder, authority, leaf: cer && readCertificate(fromBase64(cer)) });
 }
 
 async function certificateFacts(vault, name, current) {
-  const { cer, policy } = await vaultHost(vault).get(`/certificates/${name}/${lastPart(current.id)}`);
+  const bundle = await vaultHost(vault).get(`/certificates/${name}/${lastPart(current.id)}?details=true`);
+  const { cer, policy } = bundle;
   return {
-    Issuer: cer && namesOf(fromBase64(cer)).issuer,
+    Issuer: cer && readCertificate(fromBase64(cer))?.issuer,
     'Issuer in the policy': policy?.issuer.name.replace(/^unknown$/i, '$& (signed outside kluis)'),
     Renewal: policy && renewal(policy, current),
-    'Private key': policy && exportability(policy, current),
+    'Private key': policy && exportability(vault, bundle, current),
   };
 }
 

@@ -110,6 +110,7 @@ export function tagsOf(data) {
 export function form({ fields, submit: text, tone = 'primary', work, cancel }) {
   const outcome = h('div', { class: 'outcome' });
   const send = h('button', { class: tone }, text);
+  let mayBeSaved = false;
 
   async function submit(event) {
     event.preventDefault();
@@ -125,6 +126,10 @@ export function form({ fields, submit: text, tone = 'primary', work, cancel }) {
       await work(new FormData(event.target));
       fill(outcome);
     } catch (error) {
+      if (mayBeSaved && error.status === 412) {
+        error.message = 'The data has changed, so your earlier attempt may have been saved. Choose Cancel and Refresh, and check.';
+      }
+      mayBeSaved ||= error.mayBeSaved;
       fill(outcome, failure(error)).scrollIntoView({ block: 'nearest' });
     }
     clearInterval(timer);
@@ -135,9 +140,14 @@ export function form({ fields, submit: text, tone = 'primary', work, cancel }) {
   return h('form', { submit }, fields, outcome, actions(cancel, send));
 }
 
+// Lists the properties that had a value and lose it.
+export const changesOf = (before, after) => Object.entries(before)
+  .filter(([name, value]) => value && value !== after[name])
+  .map(([name, value]) => `${name}: ${value} → ${after[name] || 'None'}`);
+
 // Returns a field that is hidden at first, and require(data, text, changes). That function shows the
 // text and the list of changes in the field, and throws unless the user has accepted exactly those.
-export function consentField() {
+export function consentField(label = 'Accept these changes', refusal = 'Nothing has been saved yet. Accept the changes, or correct the form.') {
   const field = h('div', { class: 'consent', hidden: true });
   let shown;
   function require(data, text, changes) {
@@ -145,9 +155,9 @@ export function consentField() {
     if (question === shown && data.has('consent')) return;
     shown = question;
     fill(field, notice(text, 'warn'), changes.length > 0 && h('ul', {}, changes.map((change) => h('li', {}, change))),
-      checkbox('Accept these changes', 'consent')).hidden = false;
+      checkbox(label, 'consent')).hidden = false;
     field.querySelector('input').focus();
-    throw new Error('Nothing has been saved yet. Accept the changes, or correct the form.');
+    throw new Error(refusal);
   }
   return { field, require };
 }
@@ -188,7 +198,11 @@ export function askToPurge(what, name, purge) {
     tone: 'primary danger',
     async work(data) {
       if (data.get('name').trim() !== name) throw new Error(`Name: type “${name}” to purge it.`);
-      await purge();
+      await purge().catch((error) => {
+        if (!error.needsApproval) throw error;
+        const shown = dialog(`${name} is not purged yet`, notice(error.message, 'warn'),
+          actions(button('Close', () => shown.close(), { tone: 'primary' })));
+      });
     },
   });
 }

@@ -13,7 +13,7 @@ export class ApiError extends Error {
 
 // The labels of the form fields, by the last part of the API's name for them.
 const LABELS = {
-  value: 'File', key: 'File', pwd: 'Password', kty: 'Key type', key_size: 'Key type', crv: 'Key type',
+  value: 'File', key: 'File', file_part: 'File', pwd: 'Password', kty: 'Key type', key_size: 'Key type', crv: 'Key type',
   key_ops: 'Operations', nbf: 'Valid from', exp: 'Expires', not_before_s: 'Valid from', expires_s: 'Expires',
   validity_months: 'Valid for (months)', dns_names: 'DNS names', lifetime_actions: 'Renewal', days_before_expiry: 'Renewal',
   claim_value: 'Claim value',
@@ -35,7 +35,6 @@ const BY_CODE = {
   SoftDeletedVaultDoesNotExist: GONE,
   Request_ResourceNotFound: 'This group, member or principal does not exist.',
   PrincipalNotFound: 'Principal: no user, group or service principal has this object id.',
-  RequestNotAllowedOnNonDeletedObject: 'It has already been recovered.',
 };
 
 // These apply in order to the other texts. A text that fits none is shown as it is.
@@ -44,6 +43,7 @@ const REWORDINGS = [
   [/\s(For help|For more details|Follow this link) .*$/s, ''],
   [/^([^:]+): \w+: \1\.$/i, '$1.'],
   [/^The user, group or application does not have (\w+) (\w+) permission.*/, 'You do not have the $2 permission for $1 in this vault.'],
+  [/^Access denied: using the CA (\S+) needs .*/, 'You do not have the sign permission for the key of the CA $1.'],
   [/^The caller is not authorized to perform this action: (\w+\/\w+)\.$/, 'You do not have the permission $1.'],
   [/^The caller is not authorized to perform this action/, 'You do not have permission to do this'],
   [/^Client address is not authorized.*\r\nClient address: (.*)\r/, 'The vault’s firewall refuses your address, $1.'],
@@ -51,6 +51,7 @@ const REWORDINGS = [
   [/^A (\w+) with \(name\/id\) (\S+) was not found.*/, 'The $1 $2 does not exist. If it was deleted, recover it under Deleted.'],
   [/^Deleted \w+ not found: .*/, 'It has already been recovered or purged.'],
   [/^(\w+) (.+) is currently in a deleted but recoverable state.*/, '$1 $2 is deleted, and keeps its name. Recover or purge it under Deleted.'],
+  [/^(Secret|Key) exists already: .*/, 'Name: a certificate has this name. Choose another name.'],
   [/^Conflict while restoring (\w+) .*/, 'This vault already has a $1 with the name in the backup. Restore it into another vault.'],
   [/^Operation \w+ is not allowed on a disabled (\w+)\./, 'This version of the $1 is disabled. Enable it first.'],
   [/^Operation .*purge protection is enabled.*/s, 'The vault has purge protection, so the purge must wait for its date.'],
@@ -58,6 +59,10 @@ const REWORDINGS = [
   [/^One or more added object references already exist.*/, 'Principal: it is already a member of this group.'],
   [/^(Cannot decrypt backup blob|The specified X\.509 certificate content can not be read)\. /, ''],
   [/\bbackup blob\b/, 'backup file'],
+  [/^The operation is not allowed in the current state: ([\w.]+: )?/, ''],
+  [/turn off (either )?exportable/, 'turn off $1“Private key can be read from its secret”'],
+  [/\b(or|turn on) reuse_key/, '$1 “Reuse the current key”'],
+  [/^Property policy has an invalid value: /, ''],
   [/^(?:Property|The value of) (\S+) (?:has an invalid value|is not valid):/, (_, name) => `${labelOf(name)}:`],
   [/^A field of the request is (?:not valid|too large): ([\w.]+):/, (_, name) => `${labelOf(name)}:`],
 ];
@@ -65,13 +70,18 @@ const REWORDINGS = [
 export const IF_UNAVAILABLE = 'If the cluster has lost most of its nodes, it cannot answer until they return. ' +
   'To find out, ask an operator to run:\nkluis cluster status';
 
-// Returns the error for a response with this status and body, to a request with this method.
-export function errorOf(status, body, method) {
+// Returns the error for a response with this status and body, to a request with this method and path.
+export function errorOf(status, body, method, path) {
   const code = body?.error?.innererror?.code ?? body?.error?.code;
+  if (code === 'RequestNotAllowedOnNonDeletedObject' && path.endsWith('/recover')) {
+    return new ApiError(status, 'It has already been recovered.', code);
+  }
   const text = BY_CODE[code] ?? body?.error?.message ?? body?.error_description ?? `The node answered with status ${status}.`;
   const plain = capitalized(REWORDINGS.reduce((result, [pattern, words]) => result.replace(pattern, words), text));
   const error = new ApiError(status, plain, code);
   [, error.kind, error.permission] = text.match(/does not have (secret|key|certificate)s (\w+) permission/) ?? [];
+  [, error.ca] = text.match(/^Access denied: using the CA ([\w-]+) /) ?? [];
+  error.needsApproval = /the purge is requested and needs/.test(text);
   if (body?.error === 'temporarily_unavailable' && status === 503) error.message = 'The cluster cannot sign you in now.';
   if (method === 'GET') error.message = error.message.replace('; a write may or may not have been applied', '');
   if (status === 503 || status === 504) error.message += `\n${IF_UNAVAILABLE}`;
@@ -105,10 +115,11 @@ const eitherWay = (byRoles, byPolicies) =>
 function dataRole(kind, permission) {
   if (kind === 'secret' && permission === 'get') return 'Secrets User';
   if (['get', 'list'].includes(permission)) return 'Reader';
-  return kind === 'key' && ['update', 'backup'].includes(permission) ? 'Crypto User' : `${OFFICERS[kind]} Officer`;
+  return kind === 'key' && ['update', 'backup', 'sign'].includes(permission) ? 'Crypto User' : `${OFFICERS[kind]} Officer`;
 }
 
-export function vaultAdvice(who, vault, path, { kind, permission, reason }) {
+export function vaultAdvice(who, vault, path, { kind, permission, reason, ca }) {
+  if (ca) return vaultAdvice(who, vault, `/keys/${ca}`, { kind: 'key', permission: 'sign' });
   if (path === '/auditrecords') {
     const [manage, read] = ['Contributor', 'Reader'].map((role) => assignment(who, `Key Vault ${role}`, scopeOfVault(vault)));
     // The server checks this permission last, so the caller may already list.

@@ -60,8 +60,19 @@ const ALGORITHMS = [
   curve('P-521', '2b81040023'),
 ];
 
+const KEY_BLOCK = /-----BEGIN (RSA |EC )?PRIVATE KEY-----([^-]+)-----END [A-Z ]+-----/;
+const CURVE_BLOCK = /-----BEGIN EC PARAMETERS-----[^-]+-----END EC PARAMETERS-----/;
+
+// The text around a PEM key may be a comment, but none of these.
+const NO_COMMENTS = {
+  'binary data, such as a key in DER': /[^\P{Cc}\s]/u,
+  'a JSON Web Key': /"kty"\s*:/,
+  'another block': /-{4} ?(BEGIN|END) /,
+  'data in base64': /(?![\da-fA-F]{60})[A-Za-z\d+/]{60}/,
+};
+
 async function keyOfPem(text) {
-  const [, bare, base64] = text.match(/-----BEGIN (RSA |EC )?PRIVATE KEY-----([^-]+)-----END/);
+  const [, bare, base64] = text.match(KEY_BLOCK);
   const bytes = [...fromBase64(base64)];
   const key = await Promise.any(ALGORITHMS.map(([algorithm, identifier]) => {
     const pkcs8 = bare ? der(0x30, der(0x02, 0), identifier, der(0x04, bytes)) : bytes;
@@ -75,8 +86,12 @@ export async function readKey(file) {
   const text = new TextDecoder().decode(await readBytes(file)).trim();
   const blocks = text.match(/(?<=-----BEGIN )(?!EC PARAMETERS)[A-Z\d ]+(?=-----)/g) ?? [];
   if (blocks.length > 1) throw new Error(`File: ${file.name} holds ${blocks.join(', ')}. It must hold only one private key.`);
+  const isPem = !text.startsWith('{');
+  const rest = isPem && KEY_BLOCK.test(text) ? text.replace(KEY_BLOCK, '\n').replace(CURVE_BLOCK, '\n') : '';
+  const extra = Object.keys(NO_COMMENTS).find((what) => NO_COMMENTS[what].test(rest));
+  if (extra) throw new Error(`File: besides its PEM key, ${file.name} holds ${extra}. It must hold only one private key.`);
   try {
-    const key = text.startsWith('{') ? JSON.parse(text) : await keyOfPem(text);
+    const key = isPem ? await keyOfPem(text) : JSON.parse(text);
     if (typeof key.kty !== 'string') throw new TypeError();
     return key;
   } catch {

@@ -3,7 +3,7 @@ import { graph, ifForbidden } from './api.js';
 import { ask, group as fieldset, input } from './dialog.js';
 import { actions, button, code, done, facts, heading, link, listing, notice, time } from './dom.js';
 
-const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
+export const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
 
 // Returns the object id for the name or id in the form's field "principal". `kinds` are the Graph collections to search.
 export async function principalOf(data, kinds) {

@@ -8,8 +8,8 @@
 //   settings  reads what a new version keeps, besides the members of the list of versions
 //   describe  puts settings into words, so that a form can show which of them it changes
 //   ways      the ways to create a version: form fields, and the request as
-//             { method, end (of the path), body, headers, settings (of the new version), after }.
-//             after(response, patch) completes the version with patch(end, body).
+//             { method, end (of the path), body, headers, settings (of the new version), changes }.
+//             `changes` lists in words what the version replaces besides its settings.
 //             Both get the current version and its settings, if they exist and the user may read them.
 //             The form for a new object also adds versions, so a missing field must mean "keep".
 //   reveal    how to show a version's content, which is fetched only when the user asks for it
@@ -18,10 +18,10 @@ import { ifMatch, isSame, lastPart } from './api.js';
 import {
   certificateDetails, certificateSettings, keyDetails, keySettings, modulusBits, operationsText,
 } from './details.js';
-import { checkbox, input, select, textarea } from './dialog.js';
-import { code, notice } from './dom.js';
+import { changesOf, checkbox, input, select, textarea } from './dialog.js';
+import { code, notice, time } from './dom.js';
 import { fromBase64, readBytes, readKey, readText, toBase64url } from './files.js';
-import { namesOf } from './x509.js';
+import { readLeaf } from './x509.js';
 
 const VALUE_MAX = 25_600;
 
@@ -56,7 +56,7 @@ const hex = (bytes) => Array.from(bytes, (byte) => byte.toString(16).padStart(2,
 
 function setSecret(data, current, value) {
   if (new Blob([value]).size > VALUE_MAX) throw new Error(`Value: a secret can have at most ${VALUE_MAX.toLocaleString('en')} bytes.`);
-  const headers = current && { 'If-Match': `"${lastPart(current.id)}"` };
+  const headers = current ? { 'If-Match': `"${lastPart(current.id)}"` } : current === undefined && { 'If-None-Match': '*' };
   return { method: 'PUT', end: '', body: { value, contentType: data.get('contentType') }, headers };
 }
 
@@ -162,6 +162,18 @@ function lasting(data, policy) {
   };
 }
 
+// Lists what a generated version lacks of the current certificate, besides the changes of the policy.
+// kluis takes over the names that only the certificate has as long as the policy's names stay.
+function lossesOf({ leaf, authority, x509_props: before }, after) {
+  const namesIn = ({ sans }) => Object.values(sans ?? {}).flat().map((name) => name.toLowerCase()).sort();
+  const renamed = before.subject !== after.subject || !isSame(before.sans?.dns_names?.toSorted() ?? [], after.sans.dns_names.toSorted());
+  const listed = [...namesIn(before), ...namesIn(after)];
+  return changesOf({
+    'Other alternative names': renamed && leaf.names.filter((name) => !listed.includes(name.toLowerCase())).join(', '),
+    'Is a CA': leaf.isCa && authority === false && 'Yes',
+  }, { 'Is a CA': 'No' });
+}
+
 function generateCertificate(data, _, old) {
   const request = { method: 'POST', end: '/create', body: {} };
   if (!data.has('subject')) return request; // Without a policy, the server uses the stored one.
@@ -179,30 +191,42 @@ function generateCertificate(data, _, old) {
   };
   // The server refuses a condition for a certificate that is signed elsewhere.
   const headers = isSelf(policy.issuer.name) && ifMatch(old);
-  return { ...request, body: { policy, preserveCertOrder: old?.preserveCertOrder }, headers, settings: policy };
+  const changes = old?.leaf && lossesOf(old, policy.x509_props);
+  return { ...request, body: { policy, preserveCertOrder: old?.preserveCertOrder }, headers, settings: policy, changes };
 }
 
-// A renewal must not replace the certificate of a CA with a self-signed one. Only the server can read
-// the file, so an import first gets the issuer Unknown, and this function restores Self.
-async function keepSelfSigning({ cer }, patch) {
-  const { issuer, subject } = namesOf(fromBase64(cer));
-  if (!issuer || issuer !== subject) return;
-  await patch('/policy', { issuer: { name: 'Self' } }).catch((error) => {
-    error.message = `The version was imported, but kluis will not renew it, because its issuer could not be set to Self. ${error.message}`;
-    throw error;
-  });
-}
+const describeLeaf = ({ subject, names, issuer, nbf, exp, keyType, isCa }) => ({
+  Subject: subject,
+  'Alternative names': names?.toSorted().join(', '),
+  'Signed by': issuer,
+  'Valid from': nbf > Date.now() / 1000 ? time(nbf, 'long').textContent : nbf && 'Already valid',
+  Expires: exp && time(exp, 'long').textContent + (exp <= Date.now() / 1000 ? ' (expired)' : ''),
+  'Key type': keyType,
+  'Is a CA': isCa !== undefined && yesOrNo(isCa),
+});
+
+const UNREAD = 'The browser cannot read this file before the import. It replaces the subject, names, dates and key, and counts ' +
+  'as signed by a CA. To see the changes first, use PEM, or PKCS#12 with AES.';
 
 async function importCertificate(data, _, old) {
-  const value = toBase64url(await readBytes(data.get('file')));
-  const request = { method: 'POST', end: '/import', body: { value, pwd: data.get('password') || undefined } };
+  if (old?.authority) throw new Error('This certificate is a CA, whose keys are created only inside kluis. Import the file under another name.');
+  const bytes = await readBytes(data.get('file'));
+  const request = { method: 'POST', end: '/import', body: { value: toBase64url(bytes), pwd: data.get('password') || undefined } };
   if (!old && data.has('exportable')) return request;
   const policy = lasting(data, old);
-  // The file gives the names and the key, so they are not changes to ask about.
-  const settings = old && { ...old, issuer: policy.issuer, key_props: { ...old.key_props, ...policy.key_props } };
-  const after = old && isSelf(policy.issuer.name) ? keepSelfSigning : undefined;
-  if (after) policy.issuer = { ...policy.issuer, name: 'Unknown' };
-  return { ...request, body: { ...request.body, policy, preserveCertOrder: old?.preserveCertOrder }, settings, after };
+  const body = { ...request.body, policy, preserveCertOrder: old?.preserveCertOrder };
+  if (!old) return { ...request, body };
+  const leaf = await readLeaf(bytes, data.get('password'));
+  // A certificate that is still pending has only the names of its policy.
+  const before = old.leaf ?? { subject: old.x509_props.subject, names: old.x509_props.sans?.dns_names };
+  const changes = leaf ? changesOf(describeLeaf(before), describeLeaf(leaf)) : [UNREAD];
+  // A renewal must not replace the certificate of a CA with a self-signed one.
+  if (isSelf(policy.issuer.name) && !(leaf && leaf.issuer === leaf.subject)) {
+    policy.issuer = { ...policy.issuer, name: 'Unknown' };
+    changes.unshift('Renewal: kluis no longer signs new versions.');
+  }
+  const settings = { ...old, issuer: policy.issuer, key_props: { ...old.key_props, ...policy.key_props } };
+  return { ...request, body, settings, changes };
 }
 
 const certificates = {

@@ -2,7 +2,7 @@
 import {
   OBJECT_NAME, changedError, checkName, escapePath, ifChanged, ifForbidden, isSame, lastPart, vaultHost,
 } from './api.js';
-import { ask, checkbox, consentField, dialog, input, tagFields, tagsOf, timeField, timeOf } from './dialog.js';
+import { ask, changesOf, checkbox, consentField, dialog, input, tagFields, tagsOf, timeField, timeOf } from './dialog.js';
 import {
   actions, badge, button, code, done, facts, fill, h, heading, link, listing, notice, refreshButton,
   remark, tagList, time, watchPage,
@@ -79,10 +79,19 @@ async function checkCurrent(vault, kind, current, settings) {
 function inherited(kind, current, settings) {
   const { enabled = true, nbf, exp } = (current && !kind.pending?.(current) && current.attributes) || {};
   const tags = { ...current?.tags };
-  delete tags['file-encoding']; // this tag describes the old value, and kluis and az would decode the new one with it
   // A certificate has its own dates, and a rotation policy gives a key without an expiry a later one.
   const dates = kind.can.editDates && { nbf, exp: settings?.lifetime ? undefined : exp };
   return { tags, contentType: current?.contentType, attributes: { enabled, ...dates } };
+}
+
+// kluis and az decode a secret as this tag says. Only the user knows whether it fits the new value,
+// unless it is UTF-8, like all values that the portal sends.
+const ENCODING = 'file-encoding';
+
+function tagAndEncodingFields(kind, tags) {
+  const { [ENCODING]: encoding, ...others } = tags;
+  if (kind.one !== 'secret' || !encoding || encoding === 'utf-8') return tagFields(tags);
+  return [checkbox(`The new value has the same encoding: keep the tag ${ENCODING}: ${encoding}`, 'encoding', { value: encoding }), tagFields(others)];
 }
 
 // Returns the fields that all kinds have. `start` is the result of inherited().
@@ -90,8 +99,10 @@ const commonFields = (kind, { tags, attributes: { enabled, nbf, exp } }, setting
   nbf && timeField('Valid from', 'nbf', nbf),
   kind.can.editDates && timeField('Expires', 'exp', exp),
   settings?.lifetime && notice(`Without a date, the rotation policy lets the new version expire after ${settings.lifetime}.`),
+  exp && settings?.lifetime === null && notice('This is the expiry of the current version, because reading the rotation policy ' +
+    'needs the permission getrotationpolicy. Clear it to use the policy’s expiry, if it has one.', 'warn'),
   !enabled && checkbox('Enable the new version, although the current one is disabled', 'enable'),
-  tagFields(tags),
+  tagAndEncodingFields(kind, tags),
 ];
 
 function attributesOf(data, before) {
@@ -110,11 +121,6 @@ const describe = (kind, { tags, contentType, attributes: { nbf, exp } }, setting
   ...Object.fromEntries(Object.entries(tags).map(([name, value]) => [`Tag ${name}`, `“${value}”`])),
 });
 
-// Lists the properties that had a value and lose it.
-const changesOf = (before, after) => Object.entries(before)
-  .filter(([name, value]) => value && value !== after[name])
-  .map(([name, value]) => `${name}: ${value} → ${after[name] || 'None'}`);
-
 // Adds a version, after consent() if that replaces any property. `opened` holds the current version
 // and its settings as the form has shown them, and is undefined in the form for a new object.
 async function addVersion(vault, kind, way, opened, data, consent) {
@@ -124,11 +130,14 @@ async function addVersion(vault, kind, way, opened, data, consent) {
   if (!opened && !current && escapePath(path) !== path) {
     throw new Error(`Name: Azure’s clients cannot read a certificate that is named “${name}”. Choose another name.`);
   }
+  if (current?.managed) throw new Error(`Name: this ${kind.one} belongs to the certificate “${name}”. Choose another name.`);
   const settings = opened ? opened.settings : current === undefined ? undefined : await settingsOf(vault, kind, name);
   const start = inherited(kind, current, settings);
   const request = await way.request(data, current, settings);
-  const body = { ...request.body, tags: tagsOf(data), attributes: attributesOf(data, start.attributes) };
+  const tags = { ...(data.has('encoding') && { [ENCODING]: data.get('encoding') }), ...tagsOf(data) };
+  const body = { ...request.body, tags, attributes: attributesOf(data, start.attributes) };
   const changes = changesOf(describe(kind, start, settings), describe(kind, body, settings && request.settings));
+  changes.push(...(request.changes ?? []));
   if (current && kind.settings && !settings && (request.settings || request.end === '/import')) {
     changes.push('Settings that you may not read are replaced.');
   }
@@ -141,8 +150,13 @@ async function addVersion(vault, kind, way, opened, data, consent) {
   } else if (changes.length > 0) {
     consent(data, 'The new version differs from the current one.', changes);
   }
-  const made = await vaultHost(vault).call(request.method, path + request.end, body, request.headers).catch(ifChanged(`The ${kind.one}`));
-  await request.after?.(made, (end, patch) => vaultHost(vault).call('PATCH', path + end, patch));
+  try {
+    await vaultHost(vault).call(request.method, path + request.end, body, request.headers);
+  } catch (error) {
+    // Another client has taken the name since the check, so ask as for any name that exists.
+    const isTaken = error.status === 412 && !current && await newestOf(vault, kind, name);
+    return isTaken ? addVersion(vault, kind, way, opened, data, consent) : ifChanged(`The ${kind.one}`)(error);
+  }
   return name;
 }
 
@@ -172,16 +186,24 @@ function makeButtons(vault, kind, current) {
 
 // ---- backups, in the same file format as the kluis and az commands use
 
-function downloadBackup(vault, kind, name) {
+function downloadBackup(vault, kind, name, current) {
+  if (kind.pending?.(current)) throw new Error('This certificate has only a signing request, which a backup cannot hold. Back it up after the merge.');
+  const consent = consentField('Download it without the request', 'Nothing has been downloaded yet.');
   ask({
     title: 'Download Backup',
     text: `The backup holds all versions of “${name}”, encrypted. It can be restored only into a vault of the same ` +
       'subscription and geography.',
+    fields: consent.field,
     submit: 'Download',
-    async work() {
+    async work(data) {
       const file = `${vault}-${name}.${kind.one}backup`;
-      save(file, fromBase64((await vaultHost(vault).call('POST', `/${kind.path}/${name}/backup`)).value));
-      done(`Downloaded ${file}.`);
+      const { value, requestLeftOut } = await vaultHost(vault).call('POST', `/${kind.path}/${name}/backup?details=true`);
+      if (requestLeftOut) {
+        consent.require(data, 'The backup lacks the signing request and its private key, so the signed certificate cannot be ' +
+          'merged into a restored copy. Back up again after the merge.', []);
+      }
+      save(file, fromBase64(value));
+      done(`Downloaded ${file}${requestLeftOut ? ', without the signing request' : ''}.`);
     },
   });
 }
@@ -390,7 +412,7 @@ export async function objectPage(vault, kind, name) {
   return [
     heading('h2', name, !current.managed && [
       makeButtons(vault, kind, current),
-      button('Download Backup', () => downloadBackup(vault, kind, name)),
+      button('Download Backup', () => downloadBackup(vault, kind, name, current)),
       button('Delete', () => remove(vault, kind, name, current), { tone: 'danger' }),
     ]),
     current.managed &&

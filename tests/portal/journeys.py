@@ -212,7 +212,9 @@ class Journeys:
         fields = {"Name": "web", "Subject": "CN=example.org", "DNS names": "example.org, www.example.org", "Key type": "EC P-256"}
         submit(b, "Generate certificate", fields, "Generate", "Thumbprint", "CN=example.org")
         b.sees("Issuer\nCN=example.org", "Issuer in the policy\nSelf", "Automatic, at 80% of the lifetime")
-        submit(b, "Import version", {"File": "mail.pfx", "Password": "sesame"}, "Import", "CN=mail.example.org")
+        submit(b, "Import version", {"File": "mail.pfx", "Password": "sesame"}, "Import",
+               "Subject: CN=example.org → CN=mail.example.org", "Key type: EC P-256 → RSA 2048")
+        accept(b, "Import", "2 of 2")
         b.click("Show certificate…")
         b.sees(Path("mail.crt").read_text().strip())
         b.click("Hide", "Disable…", "Enable…")
@@ -610,11 +612,18 @@ class Journeys:
         submit(b, "Import secret", {"Name": "old-000", "File": "unmarked.txt"}, "Import", "must be text in UTF-8")
         b.click("Cancel")
 
-    def a_new_version_keeps_the_tags_but_not_the_encoding(self, b):
+    def a_new_version_asks_about_the_encoding(self, b):
         old = "--vault-name archive --name old-000"
         kluis(f"secret set-attributes {old} --tags file-encoding=base64 team=shop")
         b.click("Vaults", "archive", "old-000")
-        submit(b, "Set version", {"Value": "word"}, "Set", "Versions")
+        b.click("Set version", "The new value has the same encoding…")
+        b.fill({"Value": "/wAC"})
+        b.click("Set")
+        b.sees("Saved old-000")
+        assert kluis(f"secret show {old}")["tags"] == {"file-encoding": "base64", "team": "shop"}
+        submit(b, "Set version", {"Value": "word"}, "Set", "Tag file-encoding: “base64” → None")
+        b.look("encoding")
+        accept(b, "Set", "Versions")
         assert kluis(f"secret show {old}")["tags"] == {"team": "shop"}
 
     def a_new_version_of_a_ca_keeps_its_key(self, b):

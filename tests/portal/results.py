@@ -139,6 +139,10 @@ class Results:
         b.click("Close the message")
         assert "is not text" not in b.text()
         assert kept("secret", "bar")[2] is True
+        b.evaluate(f"import('./dom.js').then((dom) => dom.announce({json.dumps('A long message. ' * 60)}, 'bad'))")
+        top = "document.querySelector('{}').getBoundingClientRect().top"
+        assert b.evaluate(f"{top.format('#news span')} >= {top.format('#news')}")
+        b.look("long-error-bar")
 
     def a_generated_certificate_keeps_its_policy(self, b):
         create_certificate("site", POLICY)
@@ -173,6 +177,20 @@ class Results:
         enter(b, "vaults/forms/certificates/inner")
         submit(b, "Generate version", {}, "Generate", "2 of 2", "Issuer\nCN=Root")
         assert policy_of("inner") == before
+        go(b, "vaults/forms/certificates/root")
+        submit(b, "Import version", {"File": "new.pem"}, "Import", "This certificate is a CA")
+        enter_as_new(b, "carl", "vaults")
+        scope = kluis("vault show --name forms")["id"]
+        for name, opener, button, outcome in (("root", "Download Backup", "Download", "Downloaded"),
+                                              ("inner", "Generate version", "Generate", "3 of 3")):
+            kluis(f"role assignment create --assignee carl --scope {scope} --role", "Key Vault Certificates Officer")
+            go(b, f"vaults/forms/certificates/{name}")
+            submit(b, opener, {}, button, "sign permission for the key of the CA root")
+            b.look("advice-for-a-ca")
+            follow(b)
+            b.click(button)
+            b.sees(outcome)
+            assert ("Key Vault Crypto User", "keys/root") in roles_of("carl")
 
     def a_user_who_may_not_read_loses_nothing_unasked(self, b):
         vault = "--vault-name by-policies"
@@ -188,7 +206,19 @@ class Results:
         submit(b, "Import version", {"File": "new.pem"}, "Import", "Settings that you may not read are replaced")
         accept(b, "Import", "3 of 3")
         assert not kluis(f"certificate show {vault} --name blind")["policy"]["keyProperties"]["exportable"]
-        b.click("Secrets")
+        # An import keeps the issuer Self without the permission update.
+        kluis(f"certificate create {vault} --name seen --policy", json.dumps(POLICY))
+        kluis(f"key create {vault} --name ending --kty EC {DATES}")
+        kluis("vault set-policy --name by-policies --upn uma --certificate-permissions get list import "
+              "--key-permissions get list create")
+        go(b, "vaults/by-policies/certificates/seen")
+        submit(b, "Import version", {"File": "new.pem"}, "Import")
+        accept(b, "Import", "2 of 2", "Issuer in the policy\nSelf")
+        go(b, "vaults/by-policies/keys/ending")
+        b.click("Generate version")
+        b.sees("This is the expiry of the current version")
+        b.look("unknown-rotation")
+        b.click("Cancel", "Secrets")
         submit(b, "Set secret", {"Name": "unseen", "Value": "2"}, "Set", "You may not list secrets")
         assert kluis(f"secret show {vault} --name unseen")["value"] == "1"
 
@@ -200,19 +230,34 @@ class Results:
         assert "Property" not in b.text()
         b.fill({"Password": "sesame"})
         b.click("Import")
-        b.sees("2 of 2", "Private key\nNot exportable", "Automatic, 400 days before expiry")
+        b.sees("→ CN=new", "names: a.example.org, a@example.org, b.example.org → new.example.org", "Expires: ")
+        assert versions("certificate", "locked") == 1
+        accept(b, "Import", "2 of 2", "Private key\nNot exportable", "Automatic, 400 days before expiry")
         assert "BEGIN CERTIFICATE" in secret_of("locked") and "PRIVATE KEY" not in secret_of("locked")
         after = policy_of("locked")
         assert after["x509CertificateProperties"]["subjectAlternativeNames"]["dnsNames"] == ["new.example.org"]
         assert all(after[part] == before[part] for part in ("issuerParameters", "secretProperties", "lifetimeActions"))
-        submit(b, "Generate version", {}, "Generate", "3 of 3")
+        submit(b, "Generate version", {}, "Generate", "Is a CA: Yes → No")
+        accept(b, "Generate", "3 of 3")
         b.click("Import version", "Private key can be read…")
         b.fill({"File": "new.pem", "Issuer of renewals": "Unknown (signed outside kluis)"})
         b.click("Import")
         b.sees("Private key can be read: No → Yes", "Issuer: Self (self-signed) → Unknown")
         accept(b, "Import", "4 of 4", "Private key\nExportable")
         assert "PRIVATE KEY" in secret_of("locked")
-        submit(b, "Generate version", {}, "Generate", "Signing request\nWaiting")
+        kluis(f"certificate set-attributes {FORMS} --name locked --policy", json.dumps(OUTSIDE))
+        b.click("Refresh")
+        b.sees("May be exportable", "The policy makes new keys non-exportable")
+        b.look("may-be-exportable")
+        b.click("Check the private key")
+        b.sees("Private key\nExportable")
+        assert not b.holds("PRIVATE KEY")
+        submit(b, "Generate version", {}, "Generate")
+        accept(b, "Generate", "Signing request\nWaiting")
+        submit(b, "Download Backup", {}, "Download", "lacks the signing request and its private key")
+        b.look("backup-without-request")
+        b.click("Download it without the request", "Download")
+        b.sees("without the signing request")
         b.click("Certificates", "Import certificate", "Private key can be read…")
         b.fill({"Name": "first", "File": "new.pem"})
         b.click("Import")
@@ -222,8 +267,26 @@ class Results:
     def a_renewal_never_replaces_the_certificate_of_a_ca(self, b):
         create_certificate("bought", POLICY)
         enter(b, "vaults/forms/certificates/bought")
-        submit(b, "Import version", {"File": "chain.pem"}, "Import", "2 of 2", "Issuer\nCN=new", "Not exportable")
+        submit(b, "Import version", {"File": "chain.pem"}, "Import", "Issuer: Self (self-signed) → Unknown")
+        b.look("import-changes")
+        accept(b, "Import", "2 of 2", "Issuer\nCN=new", "Not exportable")
         assert policy_of("bought")["issuerParameters"]["name"] == "Unknown"
+
+    def a_new_certificate_lists_the_names_that_it_loses(self, b):
+        run("openssl", *"req -x509 -key new.key -out odd.crt -subj /CN=odd -addext basicConstraints=CA:false -addext "
+                        "subjectAltName=DNS:a.test,IP:::1,RID:1.2.3,otherName:1.2.3.4;UTF8:<img>".split())
+        for name, cipher in ("plain", "NONE"), ("legacy", "PBE-SHA1-3DES"):
+            run("openssl", *f"pkcs12 -export -inkey new.key -in odd.crt -out {name}.pfx -certpbe {cipher} "
+                            "-passout pass:".split())
+        kluis(f"certificate import {FORMS} --name odd --file plain.pfx")
+        enter(b, "vaults/forms/certificates/odd")
+        submit(b, "Import version", {"File": "legacy.pfx"}, "Import", "cannot read this file before the import")
+        b.fill({"File": "plain.pfx"})
+        b.click("Import")
+        b.sees("2 of 2")
+        submit(b, "Generate version", {"DNS names": "b.test"}, "Generate",
+               "Other alternative names: registered ID 1.2.3, other name 1.2.3.4 (<img>) → None")
+        b.look("lost-names")
 
     def a_certificate_ends_with_its_chain(self, b):
         run("openssl", *"req -x509 -key leaf.key -out long.crt -subj /CN=long -CA new.crt -CAkey new.key "
@@ -254,6 +317,14 @@ class Results:
         b.sees("4 of 4")
         assert show("key", "dated")["attributes"]["enabled"]
         submit(b, "Import version", {"File": "new.pem"}, "Import", "holds PRIVATE KEY, CERTIFICATE")
+        run("openssl", *"pkey -in leaf.key -outform der -out leaf.der".split())
+        for n, (rest, outcome) in enumerate(((Path("leaf.der").read_bytes(), "holds binary data"),
+                                             (b'{"kty": "oct", "k": "AAAA"}', "holds a JSON Web Key"),
+                                             (b"# A comment\n", "5 of 5"))):
+            Path(f"rest-{n}").write_bytes(Path("new.key").read_bytes() + rest)
+            b.fill({"File": f"rest-{n}"})
+            b.click("Import")
+            b.sees(outcome)
 
         go(b, "vaults/forms/secrets/dated")
         b.click("Set version", "Clear Expires", "Remove tag team")
@@ -287,6 +358,45 @@ class Results:
         b.click("Cancel")
         submit(b, "Generate certificate", {"Name": "taken-too", "Subject": "CN=a"}, "Generate", "120 → 12", "DNS names")
         assert versions("certificate", "taken-too") == 1
+        b.click("Cancel", "Secrets")
+        submit(b, "Set secret", {"Name": "taken-too", "Value": "2"}, "Set", "belongs to the certificate “taken-too”")
+        # The name is taken while the form waits for the answer that it is free.
+        b.fill({"Name": "raced"})
+        b.evaluate("probe.held = []")
+        b.click("Set")
+        until("the answer", lambda: b.evaluate("probe.held.length"))
+        kluis(f"secret set {FORMS} --name raced --value theirs")
+        b.evaluate("probe.held.forEach((go) => go()); probe.held = null")
+        b.sees("“raced” exists")
+        assert secret_of("raced") == "theirs"
+
+    def a_lost_answer_is_no_failure(self, b):
+        kluis(f"secret set {FORMS} --name lost --value 1")
+        enter(b, "vaults/forms/secrets/lost")
+        b.evaluate("probe.lose = 'PUT'")
+        submit(b, "Set version", {"Value": "2"}, "Set", "The change may have been saved")
+        b.evaluate("probe.lose = null")
+        b.look("lost-answer")
+        b.click("Set")
+        b.sees("your earlier attempt may have been saved")
+        assert secret_of("lost") == "2" and versions("secret", "lost") == 2
+
+    def a_grant_without_effect_is_not_saved(self, b):
+        service = kluis("principal create --name granted")
+        holder = kluis("principal show --id granted")["id"]
+        enter(b, "vaults/by-policies/access")
+        b.click("Add policy", "list")
+        for principal, outcome in ("00000000" + holder[8:], "has this id"), (service["appId"], "Saved the policy"):
+            b.fill({"Principal": principal})
+            b.click("Save")
+            b.sees(outcome)
+        assert holder in [each["objectId"] for each in kluis("vault list-policies --name by-policies")]
+        submit(b, "Assign role", {"Principal": "granted", "Role": "Key Vault Secrets User"}, "Assign", "has no effect")
+        b.look("role-without-effect")
+        assert "Purge Operator" not in b.evaluate("document.querySelector('dialog').textContent")
+        assert roles_of("granted") == []
+        b.click("Assign it for a later switch to roles", "Assign")
+        b.sees("Assigned the role")
 
     def a_key_without_an_expiry_never_rotates(self, b):
         kluis(f"key create {FORMS} --name still --kty EC {DATES}")
@@ -300,6 +410,13 @@ class Results:
         submit(b, "Edit dates…", {"Expires": "2090-01-01T12:00"}, "Save", "Automatic, 30 days before expiry")
         submit(b, "Generate version", {}, "Generate", "2 of 2", "Automatic, 30 days before expiry")
         assert show("key", "still")["attributes"]["expires"] < "2090"  # The policy has given the date.
+        for span, warns in ("P11M", False), ("P13M", True):
+            kluis(f"key rotation-policy update {FORMS} --name still --value", json.dumps({
+                "lifetimeActions": [{"trigger": {"timeAfterCreate": span}, "action": {"type": "Rotate"}}]}))
+            b.click("Refresh")
+            b.sees("months after creation")
+            assert ("expires before its rotation" in b.text()) == warns
+        b.look("expires-first")
 
     def pending_and_hidden_certificates_are_listed_and_open(self, b):
         create_certificate("waiting", OUTSIDE)
@@ -307,6 +424,12 @@ class Results:
         assert ["waiting", "Pending"] in [row[:2] for row in b.rows()]
         b.click("waiting")
         b.sees("Signing request\nWaiting")
+        b.click("Download Backup")
+        b.sees("has only a signing request")
+        for kind, verb, fields in ("secret", "Set", {"Value": "x"}), ("key", "Generate", {"Key type": "EC P-256"}):
+            go(b, f"vaults/forms/{kind}s")
+            submit(b, f"{verb} {kind}", {"Name": "waiting"} | fields, verb, "a certificate has this name")
+            b.click("Cancel")
         kluis(f"certificate contact add {FORMS} --email ann@example.org")
         for name in "issuers", "Contacts":
             b.click("Certificates")
@@ -366,6 +489,16 @@ class Results:
         b.click("Cancel", "Certificates")
         fields = {"Name": "wrong", "Subject": "CN=a", "DNS names": "a..b"}
         submit(b, "Generate certificate", fields, "Generate", "DNS names: entry 1")
+        Path("two.pem").write_text(Path("new.pem").read_text() + Path("leaf.key").read_text())
+        b.click("Cancel")
+        submit(b, "Import certificate", {"Name": "wrong", "File": "two.pem"}, "Import", "File: ")
+        kluis("vault create --name approved --enable-rbac-authorization --purge-approvals 1")
+        for command in "set --value x", "delete":
+            kluis(f"secret {command} --vault-name approved --name old")
+        go(b, "vaults/approved/deleted")
+        submit(b, "Purge old", {"Name": "old"}, "Purge", "old is not purged yet", "\nThe purge is requested")
+        b.look("purge-requested")
+        b.click("Close")
 
     def advice_for_groups_and_the_cluster_works(self, b):
         enter_as_new(b, "grace", "groups")

@@ -45,7 +45,7 @@ def main(pictures, *chosen):
     results = []
     try:
         nodes = Nodes(["archive", "large", *(f"{use}-{width}" for use in ("moved", "stale") for width in VAULTS),
-                       *sum(VAULTS.values(), ()), *RESULT_VAULTS])
+                       "approved", *sum(VAULTS.values(), ()), *RESULT_VAULTS])
         b = Browser("ca/ca.crt", pictures)
         nodes.wait_until_well()
         create_user()
