@@ -91,7 +91,7 @@ const ENCODING = 'file-encoding';
 function tagAndEncodingFields(kind, tags) {
   const { [ENCODING]: encoding, ...others } = tags;
   if (kind.one !== 'secret' || !encoding || encoding === 'utf-8') return tagFields(tags);
-  return [checkbox(`The new value has the same encoding: keep the tag ${ENCODING}: ${encoding}`, 'encoding', { value: encoding }), tagFields(others)];
+  return [checkbox(`The new value has the same encoding, ${encoding}`, 'encoding', { value: encoding }), tagFields(others)];
 }
 
 // Returns the fields that all kinds have. `start` is the result of inherited().

@@ -241,7 +241,7 @@ class Journeys:
         kluis(f"certificate pending merge {certificate} --file signed.crt")
         b.click("Refresh")
         b.sees("Issuer\n" + r"CN=\#1, initials=J, street=Main, O=\<i\>Büro + OU=a\;b, C=NL, jurisdictionC=NL")
-        assert "Signing request" not in b.text()
+        assert "Signing request" not in b.text() and "Private key\nExportable" in b.text()
         request()
         b.click("Refresh")
         b.sees("Signing request\nWaiting", "Thumbprint")

@@ -248,6 +248,7 @@ class Results:
         kluis(f"certificate set-attributes {FORMS} --name locked --policy", json.dumps(OUTSIDE))
         b.click("Refresh")
         b.sees("May be exportable", "The policy makes new keys non-exportable")
+        b.probe("point", "Check the private key")
         b.look("may-be-exportable")
         b.click("Check the private key")
         b.sees("Private key\nExportable")
@@ -397,6 +398,17 @@ class Results:
         assert roles_of("granted") == []
         b.click("Assign it for a later switch to roles", "Assign")
         b.sees("Assigned the role")
+        enter_as_new(b, "paula", "vaults")
+        scope = kluis("vault show --name by-policies")["id"]
+        kluis(f"role assignment create --assignee paula --scope {scope} --role", "Key Vault Contributor")
+        go(b, "vaults/by-policies/access")
+        b.click("Add policy", "get")
+        b.fill({"Principal": holder})
+        b.click("Save")
+        b.sees("You may not look up principals")
+        b.look("unchecked-id")
+        b.click("This is the object id", "Save")
+        b.sees("Saved the policy")
 
     def a_key_without_an_expiry_never_rotates(self, b):
         kluis(f"key create {FORMS} --name still --kty EC {DATES}")
@@ -416,6 +428,7 @@ class Results:
             b.click("Refresh")
             b.sees("months after creation")
             assert ("expires before its rotation" in b.text()) == warns
+        b.evaluate("document.querySelector('dd .warn').scrollIntoView({ block: 'center' })")
         b.look("expires-first")
 
     def pending_and_hidden_certificates_are_listed_and_open(self, b):
