@@ -291,7 +291,8 @@ static int find_deleted(struct kl_cli *cli, const char *vault, json_t *names)
         const enum kluis_status st =
             kluis_secret_list_deleted(cli->client, vault, KL_PAGE_MAX, token, 0, &page);
 
-        if (st == KLUIS_NOT_FOUND) { /* With --force, nothing else has looked for the vault. */
+        /* With --force, nothing else has looked for the vault. */
+        if (st == KLUIS_VAULT_NOT_FOUND || st == KLUIS_VAULT_DELETED) {
             cli->args.text[KL_OPT_VAULT_NAME] = vault;
             return kl_cli_failed(cli, st);
         }
