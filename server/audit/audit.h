@@ -60,7 +60,6 @@ struct kl_audit_options {
     const char *data_dir;
     const char *coverage_path; /* The file that coverage.h describes, or NULL. */
     uint64_t directory_id;     /* Differs for each data directory. */
-    bool is_private;           /* No other program rotates the file. */
     bool file_was_missing;     /* The node has run before, but `path` does not exist. */
 };
 

@@ -166,70 +166,6 @@ static void announce_drop(struct kl_audit_file *f)
     (void)save_firsts(f); /* The process may be killed right after the deletion. */
 }
 
-static void second_name(const struct kl_audit_file *f, char out[PATH_MAX])
-{
-    const char *path = f->trail.path, *slash = strrchr(path, '/');
-    const int folder_len = slash == NULL ? 0 : (int)(slash + 1 - path);
-
-    (void)snprintf(out, PATH_MAX, "%.*s.%s.1", folder_len, path, path + folder_len);
-}
-
-static void guard_newest(const struct kl_audit_file *f)
-{
-    char newest[PATH_MAX], second[PATH_MAX];
-
-    if (f->guarded) {
-        (void)snprintf(newest, sizeof newest, "%s.1", f->trail.path);
-        second_name(f, second);
-        (void)unlink(second);
-        (void)!link(newest, second); /* Some file systems have no hard links. */
-    }
-}
-
-/* Renames a file to PATH.2, and moves the older files only if that name is in use. */
-static void put_back(struct kl_audit_file *f, const char *file)
-{
-    char name[PATH_MAX];
-
-    (void)snprintf(name, sizeof name, "%s.2", f->trail.path);
-    if (access(name, F_OK) == 0) {
-        announce_drop(f);
-        kl_trail_insert(&f->trail, file);
-    } else {
-        (void)rename(file, name);
-    }
-}
-
-static void find_newest(void *found, const char *file, const char *suffix)
-{
-    (void)file;
-    *(bool *)found |=
-        suffix != NULL && (strcmp(suffix, ".1") == 0 || strncmp(suffix, ".1.", 3) == 0);
-}
-
-/* Reopens the file if necessary, and puts back a PATH.1 that was overwritten. If that file has lost
- * its name while PATH stayed in place, it was deleted on purpose, so the order of the steps matters. */
-static void look_after(struct kl_audit_file *f)
-{
-    char second[PATH_MAX];
-    struct stat s;
-    bool orphaned, replaced, overwritten = false;
-
-    second_name(f, second);
-    orphaned = f->guarded && lstat(second, &s) == 0 && s.st_nlink == 1;
-    if (!kl_trail_look_after(&f->trail)) {
-        return;
-    }
-    replaced = f->trail.replaced;
-    f->trail.replaced = false;
-    if (f->guarded && replaced && lstat(second, &s) == 0 && s.st_nlink == 1 &&
-        kl_rotated_each(f->trail.path, find_newest, &overwritten) && overwritten) {
-        put_back(f, second);
-    } else if (orphaned || (f->guarded && replaced)) {
-        (void)unlink(second);
-    }
-}
-
 static void rotate(struct kl_audit_file *f)
 {
     const unsigned kept = f->trail.files_max;
@@ -248,7 +184,6 @@ static void rotate(struct kl_audit_file *f)
     memcpy(before, f->firsts, sizeof before);
     announce_drop(f);
     if (kl_trail_rotate(&f->trail)) {
-        guard_newest(f);
         memmove(f->firsts + 1, f->firsts, kept * sizeof f->firsts[0]);
         memset(f->firsts + 1 + kept, 0, (KL_AUDIT_FILES_MAX - kept) * sizeof f->firsts[0]);
         f->firsts[0] = f->chain.next;
@@ -412,10 +347,8 @@ enum kl_status kl_audit_file_open(struct kl_audit_file *f, const struct kl_audit
     bool parted;
     enum kl_status st;
 
-    *f = (struct kl_audit_file){.chained = chained,
-                                .guarded = !o->is_private && o->files_max >= 2,
-                                .chain_fd = -1,
-                                .sealed = KL_BUF(SEALED_LEN_MAX)};
+    *f = (struct kl_audit_file){
+        .chained = chained, .chain_fd = -1, .sealed = KL_BUF(SEALED_LEN_MAX)};
     st = kl_trail_open(&f->trail, o->path, o->file_max, o->files_max, chained);
     if (st != KL_OK) {
         return failed(st, err, err_len, o->path, "",
@@ -423,16 +356,10 @@ enum kl_status kl_audit_file_open(struct kl_audit_file *f, const struct kl_audit
                       : st == KL_NO_MEMORY ? "out of memory"
                                            : strerrordesc_np(errno));
     }
-    /* An empty file may come from a rotation while the node was stopped. */
-    f->trail.replaced = f->trail.size == 0;
     parted = part_formats(f);
     st = chained ? open_chain(f, err, err_len) : KL_OK;
     if (st == KL_OK && chained && parted && begin_files(f) != KL_OK) {
         st = failed(KL_IO, err, err_len, o->path, ".chain", strerrordesc_np(errno));
-    }
-    if (st == KL_OK) {
-        look_after(f);
-        guard_newest(f);
     }
     return st;
 }
@@ -489,7 +416,7 @@ static bool fits(const struct kl_audit_file *f, size_t n, size_t records)
 size_t kl_audit_file_write(struct kl_audit_file *f, const char *lines, size_t n, size_t records)
 {
     if (n == 0) {
-        look_after(f);
+        (void)kl_trail_look_after(&f->trail);
     }
     while (n != 0) {
         size_t part = n;
@@ -498,7 +425,7 @@ size_t kl_audit_file_write(struct kl_audit_file *f, const char *lines, size_t n,
         /* Write line by line until the file has been rotated. */
         if (!fits(f, part, part_records)) {
             /* Update the size, because another program may have truncated the file. */
-            look_after(f);
+            (void)kl_trail_look_after(&f->trail);
             part = (size_t)((const char *)memchr(lines, '\n', n) - lines) + 1;
             part_records = 1;
             if (f->trail.size != 0 && !fits(f, part, 1)) {
@@ -511,9 +438,6 @@ size_t kl_audit_file_write(struct kl_audit_file *f, const char *lines, size_t n,
         lines += part;
         n -= part;
         records -= part_records;
-    }
-    if (f->trail.replaced) {
-        look_after(f);
     }
     report_destroyed(f);
     return records;

@@ -2,9 +2,6 @@
  * The file sink of the audit log. It appends whole lines, rotates the file before it would exceed
  * its size limit, and adds a number and a hash to each line if the format is chained. Only one
  * thread may use it at a time, and it blocks on the disk.
- *
- * logrotate with `compress` renames PATH over a PATH.1 that the node has made. That file therefore
- * has a second name, .NAME.1, until the next rotation, and becomes PATH.2 if it was overwritten.
  */
 #ifndef KL_AUDIT_FILE_H
 #define KL_AUDIT_FILE_H
@@ -16,7 +13,6 @@
 struct kl_audit_file {
     struct kl_trail trail;
     bool chained;
-    bool guarded; /* PATH.1 gets its second name. */
     struct kl_chain chain;
     int chain_fd; /* The open and locked file PATH.chain. */
     /* The number of the first record in each file, as stored in PATH.chain. */

@@ -196,7 +196,6 @@ enum kl_status kl_long_term_open(const struct kl_audit_options *o, const char *n
                                          .file_max = o->long_term_bytes / PARTS,
                                          .files_max = KL_AUDIT_FILES_MAX,
                                          .format = o->format,
-                                         .is_private = true,
                                          .coverage_path =
                                              coverage_name == NULL ? NULL : coverage_path,
                                          .directory_id = o->directory_id};

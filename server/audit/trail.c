@@ -8,6 +8,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <fnmatch.h>
 #include <limits.h>
 #include <stdio.h>
 #include <string.h>
@@ -184,7 +185,6 @@ bool kl_trail_look_after(struct kl_trail *t)
         return true;
     }
     if (open_file(t)) {
-        t->replaced = true;
         kl_log(KL_LOG_INFO, "audit", "reopened the audit log file=%s", t->path);
         return true;
     }
@@ -281,10 +281,10 @@ size_t kl_trail_last(const struct kl_trail *t, char *out, size_t room)
     return n - at;
 }
 
-/* Renames `file` to PATH.age, and returns 0 or errno. With `shift`, it first makes room by raising
+/* Renames PATH to PATH.age, and returns 0 or errno. With `shift`, it first makes room by raising
  * the numbers from `age` on. Files numbered above files_max are left alone, because they come from
  * an earlier setting or an operator keeps them there. */
-static int rename_files(struct kl_trail *t, const char *file, unsigned age, bool shift)
+static int rename_files(struct kl_trail *t, unsigned age, bool shift)
 {
     char from[PATH_MAX];
     char to[PATH_MAX];
@@ -298,14 +298,15 @@ static int rename_files(struct kl_trail *t, const char *file, unsigned age, bool
         (void)rename(from, to); /* Missing files are skipped. */
     }
     (void)snprintf(to, sizeof to, "%s.%u", t->path, age);
-    number = (age > t->files_max ? unlink(file) : rename(file, to)) == 0 ? 0 : errno;
+    number = (age > t->files_max ? unlink(t->path) : rename(t->path, to)) == 0 ? 0 : errno;
     (void)pthread_mutex_unlock(&t->renaming);
     return number;
 }
 
-void kl_trail_insert(struct kl_trail *t, const char *file)
+static void find_compressed_first(void *found, const char *file, const char *suffix)
 {
-    (void)rename_files(t, file, 2, true);
+    (void)file;
+    *(bool *)found |= suffix != NULL && fnmatch(".1.*z*", suffix, 0) == 0; /* gz, xz, zst, bz2 */
 }
 
 bool kl_trail_may_rotate(const struct kl_trail *t)
@@ -322,15 +323,19 @@ bool kl_trail_rotate(struct kl_trail *t)
 {
     const size_t size = t->size;
     char newest[PATH_MAX];
+    bool compressed = false;
+    unsigned age;
     int number;
 
     if (!kl_trail_may_rotate(t)) {
         return false;
     }
     leave_file(t);
-    (void)snprintf(newest, sizeof newest, "%s.1", t->path);
+    (void)kl_rotated_each(t->path, find_compressed_first, &compressed);
+    age = compressed && t->files_max >= 2 ? 2 : 1;
+    (void)snprintf(newest, sizeof newest, "%s.%u", t->path, age);
     /* If a failed attempt has made room, this one must not delete another old file. */
-    number = rename_files(t, t->path, 1, t->stuck_size == 0 || access(newest, F_OK) == 0);
+    number = rename_files(t, age, t->stuck_size == 0 || access(newest, F_OK) == 0);
     (void)open_file(t); /* If this fails, the next write retries and logs the error. */
     if (number != 0 && t->stuck_size == 0) {
         kl_log(KL_LOG_ERROR, "audit",

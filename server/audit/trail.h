@@ -30,7 +30,6 @@ struct kl_trail {
     /* Remove a partial last line instead of terminating it. No reply was sent for such a line. */
     bool cut;
     bool began_file;             /* Set by a write to an empty file. The owner clears it. */
-    bool replaced;               /* Set after a reopening. The owner clears it. */
     uint64_t freed;              /* The reserve of the previous file, until the next one is open. */
     struct kl_log_access access; /* The permissions of the previous file, for the next one. */
     /* If not 0, another program has copied and emptied the file, and the lines that were written
@@ -65,10 +64,10 @@ size_t kl_trail_last(const struct kl_trail *t, char *out, size_t room);
 bool kl_trail_may_rotate(const struct kl_trail *t);
 /* Renames PATH to PATH.1, PATH.1 to PATH.2 and so on, and drops the oldest file. It does nothing
  * and returns false unless kl_trail_may_rotate(). It also returns false, and logs the first failure,
- * if PATH cannot be renamed. */
+ * if PATH cannot be renamed.
+ * While there is a compressed PATH.1, PATH becomes PATH.2 instead. That file comes from logrotate
+ * with `compress`, which would overwrite a plain PATH.1 at its next run. */
 bool kl_trail_rotate(struct kl_trail *t);
-/* Renames PATH.2 to PATH.3 and so on, drops the oldest file, and renames `file` to PATH.2. */
-void kl_trail_insert(struct kl_trail *t, const char *file);
 /* Syncs and closes the file and frees the path. It accepts a struct that is zeroed except that fd
  * is -1. */
 void kl_trail_close(struct kl_trail *t);

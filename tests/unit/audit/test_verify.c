@@ -244,31 +244,22 @@ TEST(verify, older_than_a_dropped_file)
     check_says(path, WRONG, "must begin with 11");
 }
 
-/* logrotate with `compress` overwrites the node's newest rotated file, which the node puts back,
- * also at its next start. A file that was only deleted stays deleted. */
-TEST(verify, overwritten_by_logrotate)
+/* logrotate with `compress` renames the log over PATH.1, so the node keeps no records there. */
+TEST(verify, rotated_beside_logrotate_with_compress)
 {
-    for (unsigned running = 0; running <= 1; running++) {
-        char path[TRAIL_PATH_LEN];
-        struct kl_audit_options o;
-        struct kl_audit *audit;
+    char path[TRAIL_PATH_LEN];
+    struct kl_audit_options o;
 
-        trail_path(path);
-        o = trail_options(path);
-        o.file_max = 1;
-        trail_run(&o, 3);
-        o.file_max = 20000;
-        audit = running ? trail_open(&o) : NULL;
-        trail_move(path, "", ".1");
-        audit = running ? audit : trail_open(&o);
-        trail_write(audit, 1);
-        kl_audit_free(audit);
-        check_says(path, WHOLE, "whole\t1\t4\t4");
-        audit = trail_open(&o);
-        trail_shell(path, running ? "rm $log.1" : "rm $log $log.1");
-        kl_audit_free(audit);
-        trail_shell(path, "test ! -e ${log%/*}/.${log##*/}.1; test ! -e $log.4");
-    }
+    trail_path(path);
+    o = trail_options(path);
+    o.file_max = 1;
+    trail_run(&o, 1);
+    trail_shell(path, "mv $log $log.1; gzip $log.1");
+    trail_run(&o, 3);
+    trail_shell(path, "mv $log.1.gz $log.2.gz; mv $log $log.1; gzip $log.1");
+    trail_run(&o, 1);
+    trail_shell(path, "for n in 1 2; do zcat $log.$n.gz >$log-2026030$n; rm $log.$n.gz; done");
+    check_says(path, WHOLE, "whole\t1\t5\t5");
 }
 
 /* A rotation waits while a verifier opens the files, but not for ever. */
