@@ -44,6 +44,7 @@ struct part {
     FILE *file;
     struct stat status;
     uint64_t first; /* the record number that line 1 should have; 0 if no record is authentic */
+    uint64_t end;   /* the number after that of its last record, once it is verified */
     unsigned long line;
     char text[LINE_MAX_LEN];
     size_t len; /* the length of `text`, including the newline */
@@ -199,6 +200,33 @@ static bool may_be_compressed(struct check *c, uint64_t next, uint64_t end)
     return true;
 }
 
+/* Returns true for PATH and PATH.N, which a search reads. */
+static bool is_searched(const struct check *c, const struct part *p)
+{
+    const char *end = p->path;
+
+    return kl_cli_skip(&end, c->path) &&
+           (*end == '\0' || (*end == '.' && end[1 + strspn(end + 1, "0123456789")] == '\0' &&
+                             strlen(end) <= sizeof "99"));
+}
+
+/* Refuses a file of the node that is shorter than a copy, which would otherwise hide the cut. The
+ * node may have written to the current file since it was read. */
+static int check_against_copies(struct check *c, struct part *p)
+{
+    for (size_t i = 0; is_searched(c, p) && p->end <= c->last && i < c->parts_n; i++) {
+        const struct part *copy = c->parts[i];
+
+        if (copy->first == p->first && copy->end > p->end && !is_searched(c, copy)) {
+            return wrong(
+                c, p,
+                "the file ends with record %llu, but its copy %s continues: the end was cut off",
+                (unsigned long long)p->end - 1, copy->path);
+        }
+    }
+    return KL_CLI_OK;
+}
+
 static int check_all(struct check *c)
 {
     struct part *oldest = c->parts[0];
@@ -217,7 +245,11 @@ static int check_all(struct check *c)
             i == 0 || p->first == c->parts[i - 1]->first || may_be_compressed(c, c->end, p->first);
 
         code = check_part(c, p, starts_again ? p->first : c->end);
-        c->end = c->chain.next > c->end ? c->chain.next : c->end;
+        p->end = c->chain.next;
+        c->end = p->end > c->end ? p->end : c->end;
+    }
+    for (size_t i = 0; code == KL_CLI_OK && i < c->parts_n; i++) {
+        code = check_against_copies(c, c->parts[i]);
     }
     if (code == KL_CLI_OK && c->end <= c->last && !may_be_compressed(c, c->end, c->last + 1)) {
         return wrong(
@@ -259,7 +291,8 @@ static void leave_out(struct check *c, const struct part *p, enum origin origin)
                                  : "no record in it was made with this key; files written with "
                                    "audit_format = kluis cannot be verified";
 
-    if (origin == GUESSED && !compressed) {
+    /* With logrotate's `extension`, the log's own ending follows the number. */
+    if (origin == GUESSED && (!compressed || strncmp(p->path, c->path, strlen(c->path)) == 0)) {
         return;
     }
     c->compressed += compressed;

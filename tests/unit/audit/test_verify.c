@@ -214,7 +214,11 @@ TEST(verify, copy_beside_the_log)
     write_rotated(path);
     trail_shell(path, "head -n 3 $log >$log.20260304; cp $log.1 $log.1.bak");
     check_says(path, WHOLE, "whole\t1\t20\t6");
-    trail_shell(path, "sed -i 2s/ops/dev/ $log.20260304");
+    trail_shell(path, "echo other | gzip >${log}2.1.gz");
+    check_says(path, WHOLE, "whole\t1\t20\t6");
+    trail_shell(path, "sed -i '$d' $log.1");
+    check_says(path, WRONG, "its copy");
+    trail_shell(path, "cp $log.1.bak $log.1; sed -i 2s/ops/dev/ $log.20260304");
     check_says(path, WRONG, "record 17 was changed");
     trail_shell(path, "cp $log $log.20260304; sed -i 3d $log");
     check_says(path, WRONG, "record 18, which was removed");
