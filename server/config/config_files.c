@@ -147,11 +147,6 @@ static const char *victim_of(const struct kl_config *c, const char *file, const 
 /* Returns an error for a value that names no file and is probably no path, or else NULL. */
 static const char *misused_path(const struct kl_config *c)
 {
-    if (c->pkcs11_pin_file[0] != '\0' && strchr(c->pkcs11_pin_file, '/') == NULL &&
-        access(c->pkcs11_pin_file, F_OK) != 0) {
-        return "pkcs11_pin_file: there is no such file; write the path of the file, and not the "
-               "PIN";
-    }
     return strchr(c->backup_command, ' ') != NULL && access(c->backup_command, F_OK) != 0
                ? "backup_command: there is no such program, and the value cannot have arguments; "
                  "put them in a script"

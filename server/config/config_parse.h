@@ -106,7 +106,7 @@ bool kl_config_aliases_are_wrong(const struct kl_config *c, char key[KL_CONFIG_K
 KL_MUST_USE enum kl_status kl_config_check_regions(struct kl_config_parser *p);
 
 /* Checks in the file system that log_file and audit_file are not files that the node needs for
- * something else, including the configuration file `file`, and that no PIN or command line stands
+ * something else, including the configuration file `file`, and that no command line stands
  * for a path. Returns KL_INVALID_ARGUMENT with a message in err otherwise. */
 KL_MUST_USE enum kl_status kl_config_check_files(const struct kl_config *c, const char *file,
                                                  char *err, size_t err_len);

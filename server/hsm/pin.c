@@ -52,6 +52,9 @@ enum kl_status kl_pin_read(const char *path, struct kl_pin *out, char *err, size
 {
     const int fd = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY);
     const char *wrong = fd < 0 ? strerrordesc_np(errno) : NULL;
+    const char *shown = fd < 0 && errno == ENOENT && strchr(path, '/') == NULL
+                            ? "(not shown, because it may be the PIN itself)"
+                            : path;
 
     kl_wipe(out, sizeof *out);
     if (fd >= 0) {
@@ -59,7 +62,7 @@ enum kl_status kl_pin_read(const char *path, struct kl_pin *out, char *err, size
         (void)close(fd);
     }
     if (wrong != NULL) {
-        (void)snprintf(err, err_len, "pkcs11_pin_file %s: %s", path, wrong);
+        (void)snprintf(err, err_len, "pkcs11_pin_file %s: %s", shown, wrong);
     }
     return wrong == NULL ? KL_OK : KL_FORBIDDEN;
 }

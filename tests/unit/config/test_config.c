@@ -573,7 +573,6 @@ TEST(config, secrets_are_no_paths)
     static const char *const wrong[][2] = {
         {"geography_key_file = 0x314159265358979323846264338327950288", "looks like a key"},
         {"https_key_file = -----BEGIN PRIVATE KEY----- a/314159", "looks like a key"},
-        {"pkcs11_module = /m\npkcs11_token = t\npkcs11_pin_file = 314159", "not the PIN"},
         {"backup_command = /bin/true --password 314159", "cannot have arguments"},
     };
     static struct kl_config storage;
