@@ -17,9 +17,9 @@
 #include <unistd.h>
 
 /* Refuses to replace a variable that the user has not named in --allow or --secrets KEY=NAME,
- * because the writers of the vault choose the names. Keeping it would pass a wrong secret.
- * A variable that has its secret's value is added to `adopted`, and then follows that secret. */
-static int check_inherited(struct kl_cli *cli, const struct kl_cli_items *items, json_t *adopted)
+ * because the writers of the vault choose the names. Keeping it would pass a wrong secret, and with
+ * --watch that also holds after the next change of an equal secret. */
+static int check_inherited(struct kl_cli *cli, const struct kl_cli_items *items)
 {
     int code = KL_CLI_OK;
 
@@ -27,29 +27,23 @@ static int check_inherited(struct kl_cli *cli, const struct kl_cli_items *items,
         const struct kl_cli_item *item = &items->at[i];
         const char *set = cli->world->env(cli->world->ctx, item->key);
 
-        if (set == NULL || json_object_get(adopted, item->key) != NULL) {
-            continue;
-        }
-        if (strlen(set) == item->value.len &&
-            (item->value.len == 0 || CRYPTO_memcmp(set, item->value.ptr, item->value.len) == 0)) {
-            kl_cli_put(adopted, item->key, json_true());
-        } else if (!kl_cli_is_allowed(cli, item)) {
-            code =
-                kl_cli_complain(cli, KL_CLI_CONFLICT,
-                                "%s is already set to another value than its secret; give "
-                                "--allow %s to replace it, or select other secrets with --secrets",
-                                item->key, item->key);
+        if (set != NULL && !kl_cli_is_allowed(cli, item) &&
+            (cli->args.given[KL_OPT_WATCH] || strlen(set) != item->value.len ||
+             (item->value.len != 0 && CRYPTO_memcmp(set, item->value.ptr, item->value.len) != 0))) {
+            code = kl_cli_complain(
+                cli, KL_CLI_CONFLICT,
+                "%s is already set, and its secret has another value or may get one; give "
+                "--allow %s to replace it, or select other secrets with --secrets",
+                item->key, item->key);
         }
     }
     return code;
 }
 
-/* Returns the current environment plus the secrets; it is freed when the command ends. An adopted
- * variable ends with its secret. */
-static char **environment_with(struct kl_cli *cli, const struct kl_cli_items *items,
-                               json_t *adopted)
+/* Returns the current environment plus the secrets; it is freed when the command ends. */
+static char **environment_with(struct kl_cli *cli, const struct kl_cli_items *items)
 {
-    json_t *added = kl_cli_must(json_copy(adopted));
+    json_t *added = kl_cli_must(json_object());
     size_t inherited = 0, n = 0;
     char **all;
 
@@ -96,16 +90,16 @@ static bool takes_secrets(const struct kl_cli_args *a)
            a->given[KL_OPT_SECRETS] || a->given[KL_OPT_PREFIX];
 }
 
-int kl_cli_exec_environment(struct kl_cli *cli, json_t *known, json_t *adopted, char ***out)
+int kl_cli_exec_environment(struct kl_cli *cli, json_t *known, char ***out)
 {
     struct kl_cli_items items = {0}, variables = {0};
     int code = takes_secrets(&cli->args) ? kl_cli_items_select(cli, &items) : KL_CLI_OK;
 
     code = code == KL_CLI_OK ? kl_cli_items_read(cli, &items) : code;
     code = code == KL_CLI_OK ? kl_cli_variables_of(cli, &items, known, &variables) : code;
-    code = code == KL_CLI_OK ? check_inherited(cli, &variables, adopted) : code;
+    code = code == KL_CLI_OK ? check_inherited(cli, &variables) : code;
     if (code == KL_CLI_OK) {
-        *out = environment_with(cli, &variables, adopted);
+        *out = environment_with(cli, &variables);
     }
     kl_cli_items_done(&items);
     return code;
@@ -138,7 +132,7 @@ int kl_cli_exec(struct kl_cli *cli)
 {
     const char *wrong = misuse(cli);
     char **environment = NULL;
-    json_t *known, *adopted;
+    json_t *known;
     int code =
         wrong == NULL ? kl_cli_delay_check(cli) : kl_cli_complain(cli, KL_CLI_USAGE, "%s", wrong);
 
@@ -149,9 +143,7 @@ int kl_cli_exec(struct kl_cli *cli)
         return kl_cli_supervise(cli);
     }
     known = kl_cli_must(json_object());
-    adopted = kl_cli_must(json_object());
-    code = kl_cli_exec_environment(cli, known, adopted, &environment);
-    json_decref(adopted);
+    code = kl_cli_exec_environment(cli, known, &environment);
     json_decref(known);
     return code == KL_CLI_OK ? become(cli, environment) : code;
 }

@@ -41,7 +41,6 @@ struct supervisor {
     struct kl_cli memory; /* owns `environment` after the first change */
     char **environment;
     json_t *variables; /* the variables that each secret had at its first read */
-    json_t *adopted;   /* the inherited variables that have had their secret's value */
     struct kl_cli_family family;
     /* `environment` has no change that was made after this time of kl_cli_now_ms(). */
     uint64_t read_ms;
@@ -58,7 +57,7 @@ static int read_environment(struct supervisor *s, struct kl_cli *scratch, char *
     int code;
 
     kluis_emergency_forget(scratch->client);
-    code = kl_cli_exec_environment(scratch, s->variables, s->adopted, out);
+    code = kl_cli_exec_environment(scratch, s->variables, out);
     s->emergency = kluis_emergency_seen(scratch->client, &age_ms);
     if (code == KL_CLI_OK && s->emergency && s->child != 0 &&
         s->read_ms + age_ms >= kl_cli_now_ms()) {
@@ -296,10 +295,8 @@ static int watch_secrets(struct supervisor *s)
 int kl_cli_supervise(struct kl_cli *cli)
 {
     const struct kl_cli_args *a = &cli->args;
-    struct supervisor s = {.cli = cli,
-                           .memory = kl_cli_scratch(cli),
-                           .variables = kl_cli_must(json_object()),
-                           .adopted = kl_cli_must(json_object())};
+    struct supervisor s = {
+        .cli = cli, .memory = kl_cli_scratch(cli), .variables = kl_cli_must(json_object())};
     int code = kl_cli_watch_new(cli, &s.watch);
 
     s.signal = a->given[KL_OPT_SIGNAL] ? kl_cli_signal_named(a->text[KL_OPT_SIGNAL]) : 0;
@@ -319,7 +316,6 @@ int kl_cli_supervise(struct kl_cli *cli)
     kl_cli_watch_free(s.watch);
     kl_cli_identity_stop(s.identity);
     kl_cli_family_done(&s.family);
-    json_decref(s.adopted);
     json_decref(s.variables);
     kl_cli_free_all(&s.memory);
     return code;

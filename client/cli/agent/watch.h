@@ -90,9 +90,8 @@ const char *kl_cli_signal_name(int number);
 
 /* ---- exec.c ---- */
 /* Reads the selected secrets, and sets *out to the environment for the program of kluis exec. It is
- * freed when the command ends. See kl_cli_variables_of() for `known`. `adopted` is an object that
- * starts empty and lasts across the calls. Returns an exit code. */
-int kl_cli_exec_environment(struct kl_cli *cli, json_t *known, json_t *adopted, char ***out);
+ * freed when the command ends. See kl_cli_variables_of() for `known`. Returns an exit code. */
+int kl_cli_exec_environment(struct kl_cli *cli, json_t *known, char ***out);
 
 /* ---- supervise.c ---- */
 /* Runs the program of kluis exec as a child, for --watch and --managed-identity. Returns the

@@ -360,7 +360,7 @@ def test_a_rotation_keeps_the_variables():
     Path("names.env").write_text("db_pass=1\nhttp_proxy=1\n" + "".join(f"more_{i}=1\n" for i in range(4)))
     kluis("secret import --vault-name names --file names.env")
     watcher = start("names.log", KLUIS, "exec", "--watch", "--secrets", "db-pass", *report, "names", "sleep 600",
-                    env=env | {"db_pass": "1"})  # An inherited variable with its secret's value follows the secret.
+                    env=env)
     holds("names", "db_pass=1\n")
     kluis("secret set --vault-name names --name db-pass --value 2")
     holds("names", "db_pass=1\ndb_pass=2\n")

@@ -27,6 +27,7 @@ is decrypt import_jwk '"decrypt"' --ops decrypt --query key.keyOps -o tsv
 kluis secret set --name db --value s3cret -o none
 DB=outdated refused 4 'give --allow DB' kluis exec --secrets db -- touch started
 DB=outdated refused 4 'give --allow DB' kluis exec --watch -- touch started
+DB=s3cret refused 4 'give --allow DB' kluis exec --watch -- touch started
 DB='' refused 4 'give --allow DB' kluis exec -- touch started
 [ ! -e started ] || fail "the program was started"
 if grep -q s3cret error; then fail "the error has the secret"; fi
@@ -39,8 +40,8 @@ DB=outdated is mine kluis exec --allow DB -- env DB=mine printenv DB
 kluis secret set --name api-key --value same --expires 2090-01-01 -o none
 kluis secret import --file - -o none <<<'api_key=same' 2>/dev/null
 is 2090-01-01T00:00:00Z kluis secret show --name api-key --query attributes.expires
-refused 3 nosuch kluis secret import --vault-name nosuch --file - --dry-run --force <<<'A=1'
-refused 3 nosuch kluis secret copy --name api-key --to-vault nosuch --dry-run --force
+refused 3 VAULT_NOT_FOUND kluis secret import --vault-name nosuch --file - --dry-run --force <<<'A=1'
+refused 3 VAULT_NOT_FOUND kluis secret copy --name api-key --to-vault nosuch --dry-run --force
 kluis secret delete --name api-key -o none
 
 # ---- a transfer of the leadership without another node
