@@ -330,11 +330,14 @@ static bool holds_der(const char *text)
 }
 
 /* Returns true if a word of n base64 digits could be a line of a block. Fingerprints, host names
- * and most URLs are shorter, or have letters of only one case. */
-static bool is_base64(const char *word, size_t n)
+ * and other words are shorter, or have letters of only one case. A path, or the rest of a URL, has a
+ * slash at its start or a character before it that no line of a block has. */
+static bool is_base64(const char *word, size_t n, char before)
 {
-    return n >= PEM_LINE && strspn(word, CAPITALS "0123456789+/") < n &&
-           strspn(word, SMALL "0123456789+/") < n;
+    const bool is_path = word[0] == '/' || strchr(".-_%~", before) != NULL;
+
+    return n >= PEM_LINE && !(is_path && memchr(word, '/', n) != NULL) &&
+           strspn(word, CAPITALS "0123456789+/") < n && strspn(word, SMALL "0123456789+/") < n;
 }
 
 /* Returns true if the copy of an incomplete block shows data instead of the words of a sentence.
@@ -348,6 +351,8 @@ static bool is_begun(const char *copy, const char *end, size_t digits)
  * incomplete block, or a boundary at the start of a line. Returns NULL if there is none. */
 static const char *copy_blocks(const char *p, char *to, struct kl_pem *out)
 {
+    const char *const text = p;
+
     for (bool line_start = true; *p != '\0';) {
         const char *end = p;
         char *start = to + out->blocks.len, *filled = start;
@@ -361,7 +366,8 @@ static const char *copy_blocks(const char *p, char *to, struct kl_pem *out)
                 out->n++;
             }
             p = end;
-        } else if (is_base64(p, word) || is_begun(start, filled, digits) ||
+        } else if (is_base64(p, word, p == text ? '\n' : p[-1]) ||
+                   is_begun(start, filled, digits) ||
                    (line_start && (starts_with(p, BEGIN) || starts_with(p, END)))) {
             return p;
         } else if (line_start && *p == '#') {

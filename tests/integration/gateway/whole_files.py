@@ -108,6 +108,8 @@ def refused_over_https(path, document, says):
 
 def certificate_imports(c):
     own = key("www") + c["www"]
+    path = "/certificates/WildcardContoso/0123456789abcdef0123456789abcdef/Current"
+    must("POST", "/certificates/noted/import", {"value": f"From https://a.example{path} or {path}\n{own.decode()}"})
     public = openssl("pkey -pubout -in www.key")
     for data, says in (
         (key("www") + c["expired"] + c["www"], "a second certificate for the key (CN=www, valid until"),
