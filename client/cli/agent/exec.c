@@ -28,7 +28,7 @@ static int check_inherited(struct kl_cli *cli, const struct kl_cli_items *items)
         const char *set = cli->world->env(cli->world->ctx, item->key);
 
         if (set != NULL && !kl_cli_is_allowed(cli, item) &&
-            (cli->args.given[KL_OPT_WATCH] || strlen(set) != item->value.len ||
+            (cli->args.given[KL_OPT_WATCH_SECRETS] || strlen(set) != item->value.len ||
              (item->value.len != 0 && CRYPTO_memcmp(set, item->value.ptr, item->value.len) != 0))) {
             code = kl_cli_complain(
                 cli, KL_CLI_CONFLICT,
