@@ -121,7 +121,7 @@ static enum kl_status set_path(const struct kl_config_parser *p, const struct kl
     if (value[0] == '"' || value[0] == '\'') {
         return kl_config_bad(p, key->name, "the path must not be in quotes; remove them");
     }
-    if (value[0] == '~' || value[0] == '$' || fnmatch("*$[{(A-Z_]*", value, 0) == 0) {
+    if (value[0] == '~' || value[0] == '$' || fnmatch("*$[{A-Z_]*", value, 0) == 0) {
         return reject(p, key, value, "", "~ and variables are not expanded; write the full path");
     }
     if (strstr(value, "://") != NULL) { /* A URL is not quoted, because it may have a password. */
