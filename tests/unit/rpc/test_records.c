@@ -434,7 +434,9 @@ static void check_route(struct fix *f, const struct person *caller, const struct
     (void)json_dumpb(all, line, sizeof line - 1, 0);
     json_decref(all);
     for (size_t i = 0; i < sizeof targets / sizeof targets[0]; i++) {
-        if (strstr(line, kl_message_text(request, targets[i])) == NULL) {
+        /* Recovery/Export shares its request with ExportForVault, and ignores the vault. */
+        if (route->method != KL_RPC(Recovery, Export) &&
+            strstr(line, kl_message_text(request, targets[i])) == NULL) {
             fail_msg("%s is not in %s", targets[i], line);
         }
     }

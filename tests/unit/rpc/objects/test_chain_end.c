@@ -4,6 +4,7 @@
 #include "server/core/lifetime.h"
 #include "server/core/records/store_keys.h"
 #include "server/crypto/x509/certificate.h"
+#include "server/runtime/clock.h"
 #include "tests/unit/rpc/objects/lifetimes.h"
 
 #include <openssl/pem.h>
@@ -218,7 +219,7 @@ TEST(chain_end, ignores_a_copy_under_an_expired_root)
     struct kl_flaw flaw = {.field = ""};
     struct kl_chain_limits limits;
     BIO *file = BIO_new(BIO_s_mem());
-    const uint64_t now_s = (uint64_t)time(NULL);
+    const uint64_t now_s = kl_clock_wall_ms(&kl_real_clock) / 1000;
     char *text = NULL;
     long n;
 
