@@ -207,7 +207,7 @@ static bool is_searched(const struct check *c, const struct part *p)
 
     return kl_cli_skip(&end, c->path) &&
            (*end == '\0' || (*end == '.' && end[1 + strspn(end + 1, "0123456789")] == '\0' &&
-                             strlen(end) <= sizeof "99"));
+                             strlen(end) <= sizeof "100"));
 }
 
 /* Refuses a file of the node that is shorter than a copy, which would otherwise hide the cut. The

@@ -15,7 +15,7 @@
 #include <string.h>
 #include <strings.h>
 
-enum { THUMBPRINT_LEN = 20, DAY_S = 86400, MEAN_MONTH_S = 2629746 };
+enum { THUMBPRINT_LEN = 20, NAMES_MAX = 100, DAY_S = 86400, MEAN_MONTH_S = 2629746 };
 
 static const struct kl_cli_column one[] = {
     {"Name", "name"},
@@ -411,6 +411,10 @@ static int repeat_kept(struct kl_cli *cli, const struct kluis_call_options *call
         return st == KLUIS_NOT_FOUND || kept->forbidden ? KL_CLI_OK : kl_cli_failed(cli, st);
     }
     stored = kept->stored;
+    /* Such a node would refuse any policy for a certificate with more names than a policy may list. */
+    if (*policy == NULL && stored->dns_names_n > NAMES_MAX && !stored->not_exportable) {
+        return KL_CLI_OK;
+    }
     if (*policy == NULL) {
         kept->for_import = (struct kluis_certificate_policy){
             /* A renewal must not replace the certificate of a CA with a self-signed one. */
@@ -452,7 +456,7 @@ static void check_kept(struct kl_cli *cli, const struct kept *kept,
             cli, "the new version is exportable, whatever the earlier one was: the node runs an "
                  "earlier release, and the caller may not read the policy; grant "
                  "certificates/get, or give --policy with exportable");
-    } else if (sent != NULL && has_other_key(c->policy, sent)) {
+    } else if (sent != NULL && !sent->reuse_key && has_other_key(c->policy, sent)) {
         kl_cli_fall_short(
             cli, "--policy: the key properties are those of the file, because the node runs an "
                  "earlier release; set them with kluis certificate set-attributes --policy");

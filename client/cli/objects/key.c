@@ -17,6 +17,8 @@
 #include <limits.h>
 #include <string.h>
 
+enum { RSA_BITS_MIN = 2048 };
+
 static const struct kl_cli_column one[] = {
     {"Name", "name"},
     {"Vault", "vault"},
@@ -207,8 +209,8 @@ static int new_version_options(struct kl_cli *cli, bool generated, struct kluis_
     }
     type = kl_key_type_of(current->type, &hsm);
     (void)kl_key_type_of(out->type, &told_hsm);
-    /* With a size, such a node makes an RSA key as it always has. A newer one refuses. */
-    if (generated && !given[KL_OPT_KTY] && !(type == KL_KEY_EC && given[KL_OPT_SIZE])) {
+    /* With a size for RSA, such a node makes an RSA key as it always has. A newer one refuses. */
+    if (generated && !given[KL_OPT_KTY] && !(type == KL_KEY_EC && out->bits >= RSA_BITS_MIN)) {
         out->type = told_hsm ? kl_key_hsm_type_name(type) : kl_key_type_name(type);
     }
     if (hsm && !given[KL_OPT_PROTECTION]) {
@@ -259,6 +261,7 @@ static uint32_t operations_meant(const json_t *member)
     } uses[] = {{"sig", SIGNS},
                 {"[REP]S[235][0-9][0-9]*", SIGNS},
                 {"enc", CRYPTS},
+                {"dir", CRYPTS},
                 {"RSA*", CRYPTS},
                 {"A[12][0-9][0-9]*KW", KL_KEY_WRAP | KL_KEY_UNWRAP},
                 {"A[12][0-9][0-9]*", CRYPTS}};

@@ -235,14 +235,17 @@ static int refuse_rest(struct reader *r, const json_t *document)
     return kl_json_unread(&r->json, document, &unread) ? unknown(r, &unread) : KL_CLI_OK;
 }
 
+/* A member of the kind TEXTS, and the count that follows it. */
+struct texts {
+    const char *const *texts;
+    size_t n;
+};
+
 static int read_texts(const struct reader *r, const char *key, const json_t *value, void *to)
 {
     const size_t n = json_array_size(value);
     const char **texts = kl_cli_alloc(r->cli, (n + 1) * sizeof *texts);
-    struct texts {
-        const char *const *texts;
-        size_t n;
-    } found = {texts, n};
+    const struct texts found = {texts, n};
 
     for (size_t i = 0; i < n; i++) {
         const char *text = json_string_value(json_array_get(value, i));
@@ -320,6 +323,17 @@ static int read_member(struct reader *r, const struct member *m, json_t *value, 
                            (int)strcspn(m->names, " "), m->names, wanted[m->kind]);
 }
 
+/* Empties the lists of names that a null member stands for. A change of a policy would keep them. */
+static void clear_lists(const struct reader *r, const struct member *null, void *base)
+{
+    for (const struct member *m = r->members; m->section != NULL; m++) {
+        if (strcmp(m->section, "names") == 0 &&
+            (m == null || (null->kind == SECTION && strcmp(null->inside, "names") == 0))) {
+            memset((char *)base + m->at + offsetof(struct texts, n), 0, sizeof(size_t));
+        }
+    }
+}
+
 static int read_section(struct reader *r, const char *section, json_t *from, void *base)
 {
     int code = KL_CLI_OK;
@@ -339,6 +353,9 @@ static int read_section(struct reader *r, const char *section, json_t *from, voi
             continue;
         }
         value = kl_json_get(&r->json, from, m->names);
+        if (json_is_null(value)) {
+            clear_lists(r, m, base);
+        }
         if (value == NULL || json_is_null(value)) {
             continue;
         }

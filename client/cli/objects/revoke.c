@@ -17,10 +17,11 @@ static int report_same_key(struct kl_cli *cli, const struct kluis_crl_entry *ent
         return KL_CLI_OK;
     }
     return kl_cli_complain(cli, KL_CLI_PARTIAL,
-                           "other versions with the same key are still valid (%u in all): %s; "
+                           "other versions with the same key are still valid (%u in all)%s%s; "
                            "have their issuers revoke them, or remove the cause and repeat this "
                            "command",
-                           (unsigned)entry->same_key_versions, entry->same_key_details);
+                           (unsigned)entry->same_key_versions,
+                           entry->same_key_details[0] == '\0' ? "" : ": ", entry->same_key_details);
 }
 
 /* Reports a copy of the CA that lacks the entry, and returns the exit code. */

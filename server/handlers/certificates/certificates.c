@@ -768,7 +768,7 @@ static enum kl_status import_policy(struct kl_call *call, struct import *i, bool
 }
 
 /* Completes the policy from the imported certificate. A strict policy keeps the key that it asks
- * for, unless it names only the type of the imported key. */
+ * for, unless it names only the type of the imported key, or wants renewals to reuse that key. */
 static enum kl_status complete_policy(struct kl_call *call, const struct import *i,
                                       const Kluis__V1__CertificatePolicy *asked, uint32_t level)
 {
@@ -780,7 +780,8 @@ static enum kl_status complete_policy(struct kl_call *call, const struct import 
         kl_certificate_policy_complete(call->arena, kl_buf_bytes(&i->version.chain.der[0]),
                                        imported, level >= KL_LEVEL_12, &r->policy);
 
-    if (asked->strict && (sized || (asked->key_type[0] != 0 && r->key.type != imported->type))) {
+    if (asked->strict && !asked->reuse_key &&
+        (sized || (asked->key_type[0] != 0 && r->key.type != imported->type))) {
         r->policy.key = &r->key;
         r->policy.curve_written = curve_written;
     }

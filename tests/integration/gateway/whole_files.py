@@ -268,7 +268,7 @@ def imported_policies(c):
 
     for given, stored in (
         ({"keySize": 3072}, ["RSA", 3072, None]), ({"keyType": "EC", "curve": "P-384"}, ["EC", None, "P-384"]),
-        ({"exportable": True}, ["EC", None, "P-256"]),
+        ({"exportable": True}, ["EC", None, "P-256"]), ({"keySize": 2048, "reuseKey": True}, ["EC", None, "P-256"]),
     ):
         made = kluis("certificate import --name future --file input --policy", json.dumps({"keyProperties": given}),
                      data=key("www") + c["www"])
@@ -284,8 +284,10 @@ def imported_policies(c):
     before["x509CertificateProperties"] |= {"subject": "CN=b", "keyUsage": ["digitalSignature"]}
     assert after | {"attributes": 0} == before | {"attributes": 0}, (before, after)
     assert key_of(change({"key_props": {"kty": "RSA"}})["policy"]) == ["RSA", 2048, None]
-    cleared = change({"x509_props": {"sans": {"dns_names": []}}})["policy"]["x509CertificateProperties"]
-    assert not cleared["subjectAlternativeNames"]["dnsNames"]
+    for names in {"dns_names": []}, {"dns_names": None}, None:
+        cleared = change({"x509_props": {"sans": names}})["policy"]["x509CertificateProperties"]
+        assert not (cleared["subjectAlternativeNames"] or {}).get("dnsNames"), names
+        change({"x509_props": {"sans": {"dns_names": ["b.example"]}}})
     change({"issuer": {"name": "absent"}}, code=7, says="an issuer of this vault")
 
 
