@@ -45,7 +45,7 @@ refused 3 VAULT_NOT_FOUND kluis secret copy --name api-key --to-vault nosuch --d
 kluis secret delete --name api-key -o none
 
 # ---- a transfer of the leadership without another node
-refused 4 'no other voter' kluis cluster transfer --group 1
+refused 5 'no other voter' kluis cluster transfer --group 1
 
 # ---- a value that is not text
 printf 'p\344ss' | kluis secret set --name latin --file - -o none 2>/dev/null
