@@ -90,13 +90,18 @@ export async function readKey(file) {
   const rest = isPem && KEY_BLOCK.test(text) ? text.replace(KEY_BLOCK, '\n').replace(CURVE_BLOCK, '\n') : '';
   const extra = Object.keys(NO_COMMENTS).find((what) => NO_COMMENTS[what].test(rest));
   if (extra) throw new Error(`File: besides its PEM key, ${file.name} holds ${extra}. It must hold only one private key.`);
+  let key;
   try {
-    const key = isPem ? await keyOfPem(text) : JSON.parse(text);
+    key = isPem ? await keyOfPem(text) : JSON.parse(text);
     if (typeof key.kty !== 'string') throw new TypeError();
-    return key;
   } catch {
     // Do not show the browser's error message, because it may quote the key.
     throw new Error(`File: ${file.name} must be a JSON Web Key, or PEM without a password (RSA, P-256, P-384, P-521). ` +
       'For other files use kluis key import.');
   }
+  // The API ignores these members. Beside key_ops, `use` adds nothing.
+  const lost = ['exp', 'nbf', 'revoked', 'x5c', ...(key.key_ops ? [] : ['use'])].find((name) => key[name]);
+  if (lost) throw new Error(`File: the member ${lost} of ${file.name} would not be stored. ` +
+    'Remove it, and give the operations as key_ops.');
+  return key;
 }

@@ -318,6 +318,10 @@ class Results:
         b.sees("4 of 4")
         assert show("key", "dated")["attributes"]["enabled"]
         submit(b, "Import version", {"File": "new.pem"}, "Import", "holds PRIVATE KEY, CERTIFICATE")
+        Path("signs.json").write_text('{"kty": "oct", "k": "AAAA", "use": "sig"}')
+        b.fill({"File": "signs.json"})
+        b.click("Import")
+        b.sees("the member use of signs.json would not be stored")
         run("openssl", *"pkey -in leaf.key -outform der -out leaf.der".split())
         for n, (rest, outcome) in enumerate(((Path("leaf.der").read_bytes(), "holds binary data"),
                                              (b'{"kty": "oct", "k": "AAAA"}', "holds a JSON Web Key"),
