@@ -112,6 +112,7 @@ static enum kl_status set_path(const struct kl_config_parser *p, const struct kl
     static const char *const words[] = {"on",      "yes",      "true",    "1",      "enable",
                                         "enabled", "auto",     "-",       "stdout", "stderr",
                                         "syslog",  "journald", "default", NULL};
+    const char *comma = strrchr(value, ',');
 
     if (kl_config_looks_like_key(value)) {
         return kl_config_bad(p, key->name,
@@ -127,7 +128,8 @@ static enum kl_status set_path(const struct kl_config_parser *p, const struct kl
     if (strstr(value, "://") != NULL) { /* A URL is not quoted, because it may have a password. */
         return kl_config_bad(p, key->name, "the value must be a local path, and not a URL");
     }
-    if (is_one_of(value, words) || strstr(value, ", ") != NULL) {
+    if (is_one_of(value, words) ||
+        (comma != NULL && is_one_of(comma + 1 + strspn(comma + 1, " "), words))) {
         return reject(p, key, value, "it would be used as the name of a file; ",
                       strcmp(key->name, "audit_file") == 0 ? "write a path, or set audit_to"
                       : strcmp(key->name, "log_file") == 0 ? "write a path, or set log_to"

@@ -354,8 +354,16 @@ enum kl_status kl_dev_prepare(const struct kl_dev_options *o, char *config_path,
     char data[PATH_LEN];
     char token_hash[65];
     enum kl_status st;
-    bool made = mkdir(o->dir, 0700) == 0;
+    bool made;
 
+    if (strstr(o->dir, " #") != NULL) {
+        (void)snprintf(err, err_len,
+                       "%s: the configuration would read the # after a blank as a comment; give "
+                       "--dir another directory",
+                       o->dir);
+        return KL_INVALID_ARGUMENT;
+    }
+    made = mkdir(o->dir, 0700) == 0;
     if (!made && errno != EEXIST) {
         (void)snprintf(err, err_len, "%s: %s", o->dir, strerrordesc_np(errno));
         return KL_IO;

@@ -40,7 +40,8 @@ user_logs_in() {
 names() { kluis principal list -o json | jq -r 'map(.name) | sort | join(" ")'; }
 
 # ---- a restart keeps both principals, and the directory's name stays text
-home="$dir/it's \$(touch ran) \"x\""
+refused 3 'as a comment' "$kluisd" --dev --dir "$dir/dev #2"
+home="$dir/it's \$(touch ran), \"x\""
 cat node/*.login >before
 cp node/ca.crt first-ca.crt
 chmod 660 node/env
