@@ -302,7 +302,6 @@ struct kluis_blob {
     bool key_saved; /* The backup carries its key, or the cluster knows of an outside copy. */
     /* The certificate has a signing request with a key of its own, which `data` lacks. */
     bool request_left_out;
-    bool versions_left_out; /* `data` lacks deleted versions that can still be recovered. */
 };
 
 /* Wipes and frees the backup of an object. Accepts NULL. */

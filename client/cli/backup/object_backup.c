@@ -9,7 +9,7 @@
 #include <string.h>
 
 /* Returns true if a node of an earlier release wrote the backup. Its response has no recovery file,
- * and does not mention what it leaves out. */
+ * and does not mention a pending request. */
 static bool is_from_old_node(const struct kluis_blob *blob)
 {
     return blob->recovery_file_len == 0;
@@ -112,31 +112,6 @@ static bool has_request(struct kl_cli *cli)
     return found;
 }
 
-static bool has_deleted_versions(struct kl_cli *cli)
-{
-    struct kluis_deleted_version_list *page = NULL;
-    const bool found = kluis_version_list_deleted(cli->client, cli->kind->name,
-                                                  kl_cli_vault_of(cli), kl_cli_name_of(cli), 1,
-                                                  NULL, kl_cli_probe_ms(cli), &page) == KLUIS_OK &&
-                       page->n != 0;
-
-    kluis_deleted_version_list_free(page);
-    return found;
-}
-
-/* Reports the parts of the object that the backup lacks. An earlier release must be asked for them. */
-static void report_left_out(struct kl_cli *cli, const struct kluis_blob *blob)
-{
-    if (is_from_old_node(blob) ? has_request(cli) : blob->request_left_out) {
-        kl_cli_fall_short(cli, "the backup lacks the certificate's pending request and its private "
-                               "key; merge or delete the request first, or use kluis vault backup");
-    }
-    if (is_from_old_node(blob) ? has_deleted_versions(cli) : blob->versions_left_out) {
-        kl_cli_fall_short(cli, "the backup lacks the deleted versions that can still be recovered; "
-                               "recover or purge them first, or use kluis vault backup");
-    }
-}
-
 int kl_cli_object_backup(struct kl_cli *cli)
 {
     const char *path = cli->args.text[KL_OPT_FILE];
@@ -156,8 +131,9 @@ int kl_cli_object_backup(struct kl_cli *cli)
     if (code == KL_CLI_OK) {
         code = deliver(cli, path, blob);
     }
-    if (code == KL_CLI_OK) {
-        report_left_out(cli, blob);
+    if (code == KL_CLI_OK && (is_from_old_node(blob) ? has_request(cli) : blob->request_left_out)) {
+        kl_cli_fall_short(cli, "the backup lacks the certificate's pending request and its private "
+                               "key; merge or delete the request first, or use kluis vault backup");
     }
     kluis_blob_free(blob);
     return code;

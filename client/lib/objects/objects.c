@@ -277,7 +277,6 @@ static enum kl_status blob_out(Kluis__V1__CertificateBackupResponse *response,
     blob->recovery_file_len = response->recovery_file.len;
     blob->key_saved = response->key_saved;
     blob->request_left_out = response->request_left_out;
-    blob->versions_left_out = response->versions_left_out;
     response->recovery_file = (ProtobufCBinaryData){0, NULL};
     *out = blob;
     return KL_OK;

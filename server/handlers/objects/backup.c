@@ -152,15 +152,6 @@ static enum kl_status add_backup_key(struct kl_call *call, struct kl_blob_head *
     return st;
 }
 
-static bool note_deleted(void *response, const Kluis__Store__DeletedVersionRecord *deleted,
-                         const Kluis__Store__VersionRecord *version)
-{
-    (void)deleted;
-    (void)version;
-    ((Kluis__V1__SecretBackupResponse *)response)->versions_left_out = true;
-    return false;
-}
-
 static enum kl_status write_blob(struct kl_call *call, const char *name, struct backup *b)
 {
     Kluis__V1__SecretBackupResponse *r = kl_response(call);
@@ -185,10 +176,6 @@ static enum kl_status write_blob(struct kl_call *call, const char *name, struct 
     }
     if (st == KL_OK && b->n != b->object->version_count) {
         st = KL_CORRUPT;
-    }
-    if (st == KL_OK) {
-        st = kl_core_versions_deleted(&call->read->view, kl_pb_view(b->object->object_id),
-                                      kl_bytes_of(NULL, 0), note_deleted, r);
     }
     if (st == KL_OK) {
         st = kl_blob_writer_finish(b->writer, &blob);

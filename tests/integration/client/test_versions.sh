@@ -41,8 +41,6 @@ refused 2 '/secrets/NAME/VERSION' kluis secret version purge --id kluis://team/s
 refused 3 'no such deleted version' kluis secret version recover $db --version "${ids[0]}"
 is 4 bash -c "kluis events --vault-name team --query '[].type' --output tsv | grep -c Kluis.SecretVersionDeleted"
 
-refused 10 'lacks the deleted versions' kluis secret backup $db --file db.blob
-
 # A vault backup preserves the deleted versions and the version deletion setting.
 kluis vault backup --name team --file team.vault >/dev/null
 kluis vault restore --file team.vault --name again >/dev/null
@@ -58,11 +56,9 @@ is AutoRenew kluis certificate show --vault-name team --name www --query 'policy
 old=$(kluis certificate list-versions --vault-name team --name www --query '[0].version' --output tsv)
 refused 5 'belongs to the certificate' kluis key version delete --vault-name team --name www --version "$old"
 kluis certificate version delete --vault-name team --name www --version "$old" >/dev/null
-refused 10 'lacks the deleted versions' kluis certificate backup --vault-name team --name www --file -
 refused 3 'no such version' kluis secret show --vault-name team --name www --version "$old"
 is 1 kluis key list-versions --vault-name team --name www --query 'length(@)' --output tsv
 kluis certificate version recover --vault-name team --name www --version "$old"
-kluis certificate backup --vault-name team --name www --file www.blob >/dev/null
 is 2 kluis key list-versions --vault-name team --name www --query 'length(@)' --output tsv
 kluis key create --vault-name team --name signs >/dev/null
 kluis key rotate --vault-name team --name signs >/dev/null
