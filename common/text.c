@@ -309,9 +309,13 @@ static bool copy_block(const char **p, char **to, size_t *digits)
     for (skip_wrapping(p); **p != '\0' && strchr(ALPHANUMERIC "+/=", **p) != NULL;
          skip_wrapping(p)) {
         *(*to)++ = *(*p)++;
-        *to = mempcpy(*to, "\n", ++*digits % PEM_LINE == 0);
+        if (++*digits % PEM_LINE == 0) {
+            *(*to)++ = '\n';
+        }
     }
-    *to = mempcpy(*to, "\n", *digits % PEM_LINE != 0);
+    if (*digits % PEM_LINE != 0) {
+        *(*to)++ = '\n';
+    }
     return copy_boundary(p, END, to);
 }
 
