@@ -161,7 +161,9 @@ static enum kl_status store_chain_end(struct kl_txn *txn, const Kluis__Log__Obje
         return st == KL_NOT_FOUND ? kl_refuse(out, KL_CORRUPT, NULL) : st;
     }
     t.object->chain_end_s = op->chain_end_s;
-    if (op->chain_end_s < current->meta->attributes->expires_s) {
+    /* If the certificate's own expired event was sent, its chain adds nothing. */
+    if (op->chain_end_s < current->meta->attributes->expires_s && t.object->expiry_ms != 0) {
+        kl_expiry_reschedule(txn, t.vault, op->kind, op->name, t.object);
         st = kl_object_schedule(txn, t.vault, op->kind, op->name, t.object,
                                 current->meta->attributes, 0);
     }
