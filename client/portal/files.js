@@ -68,7 +68,8 @@ const NO_COMMENTS = {
   'binary data, such as a key in DER': /[^\P{Cc}\s]/u,
   'a JSON Web Key': /"kty"\s*:/,
   'another block': /-{4} ?(BEGIN|END) /,
-  'data in base64': /(?![\da-fA-F]{60})[A-Za-z\d+/]{60}/,
+  // A fingerprint, a path and the rest of a URL do not count.
+  'data in base64': /(?<![\w+/.%~-])(?!\/|[\da-fA-F]{60})[A-Za-z\d+/]{60}/,
 };
 
 async function keyOfPem(text) {

@@ -323,9 +323,11 @@ class Results:
         b.click("Import")
         b.sees("the member use of signs.json would not be stored")
         run("openssl", *"pkey -in leaf.key -outform der -out leaf.der".split())
+        path = b"/certificates/WildcardContoso/0123456789abcdef0123456789abcdef/Current"
         for n, (rest, outcome) in enumerate(((Path("leaf.der").read_bytes(), "holds binary data"),
                                              (b'{"kty": "oct", "k": "AAAA"}', "holds a JSON Web Key"),
-                                             (b"# A comment\n", "5 of 5"))):
+                                             (b"MIGHAgEA" * 8, "holds data in base64"),
+                                             (b"# From https://a.example%s or %s\n" % (path, path), "5 of 5"))):
             Path(f"rest-{n}").write_bytes(Path("new.key").read_bytes() + rest)
             b.fill({"File": f"rest-{n}"})
             b.click("Import")
