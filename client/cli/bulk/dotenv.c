@@ -178,8 +178,7 @@ static const char *read_bare(struct reader *r)
     }
     if (has_more(r, from, from + n)) {
         return "a shell would end the value at a blank or a sign such as ; or &, or drop its "
-               "quotes; put each variable on its own "
-               "line, or the whole value between quotes";
+               "quotes; put each variable on its own line, or the whole value between quotes";
     }
     r->comment_line = *r->p == '#' ? r->line : r->comment_line;
     if (n >= 2 &&
