@@ -194,13 +194,13 @@ static const char *behind(const char *text, const char *start)
 }
 
 /* Copies the time of a line of n bytes to `out`. Returns false if it has none, or if the year is
- * 1970, which means that the clock was not set. */
+ * not after 1970, which means that the clock was not set or that the line is damaged. */
 static bool read_time(const char *line, size_t n, char out[KL_AUDIT_TIME_LEN + 1])
 {
     const char *at = behind(line, LINE_START);
 
     if (n < HEAD_LEN || at == line || strspn(at, "0123456789-T:.Z") != KL_AUDIT_TIME_LEN ||
-        strncmp(at, "1970", 4) == 0) {
+        strncmp(at, "1970", 4) <= 0) {
         return false;
     }
     memcpy(out, at, KL_AUDIT_TIME_LEN);
