@@ -78,7 +78,7 @@ static bool is_audit_file(const char *audit, const char *path)
 }
 
 /* Returns true if `path` is one of the node's own files in the data directory
- * (server/node/datadir.h). Other names in that directory may be used freely. */
+ * (server/node/datadir/datadir.h). Other names in that directory may be used freely. */
 static bool is_data(const char *dir, const char *path)
 {
     static const char *const own[] = {

@@ -165,7 +165,7 @@ struct kl_node_view {
     enum kl_status (*may_leave)(void *ctx, const uint64_t *ids, size_t n, bool permanently,
                                 char *why, size_t why_len);
     /* Indexed by group id: kluisd recover has taken over this node's replica, which has not been
-     * compared with the other groups yet (server/node/tasks/copies.h). See kl_node_is_held(). */
+     * compared with the other groups yet (server/node/tasks/topology/copies.h). See kl_node_is_held(). */
     atomic_bool unchecked[KL_GROUPS_MAX];
     /* True while a call drains or removes nodes; see kl_call_begin_leaving(). */
     atomic_bool *leaving;
@@ -211,7 +211,7 @@ struct kl_node_view {
     /* Returns when a node's TLS certificate or its CA expires, as of the last handshake, or 0 if
      * that is unknown. May be NULL. */
     uint64_t (*certificate_ends_ms)(void *ctx, uint64_t node_id);
-    /* Returns the highest feature level that a node's release supports (server/node/level.h), or 0
+    /* Returns the highest feature level that a node's release supports (server/node/membership/level.h), or 0
      * if it is unknown. May be NULL. */
     uint32_t (*level)(void *ctx, uint64_t node_id);
     /* Records an operator's confirmation that the wall clocks are correct. shown_ms is the

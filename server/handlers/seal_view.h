@@ -1,6 +1,6 @@
 /*
  * Declares the operations on the node's seal that handlers may use.
- * server/node/tasks/seal_manager.c implements them. All are thread-safe. Those with a `why`
+ * server/node/tasks/keyring/seal_manager.c implements them. All are thread-safe. Those with a `why`
  * parameter write a human-readable explanation there on failure.
  */
 #ifndef KL_SEAL_VIEW_H

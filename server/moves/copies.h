@@ -5,7 +5,7 @@
  * Each group lists its facts. The facts about one name then decide which group owns the vault: the
  * one that the highest committed switch names, in whichever group that switch is recorded. The claim
  * is pointed at that group, and every other copy is fenced (server/core/move/fence.c).
- * server/node/tasks/copies.h collects the facts and proposes the repairs.
+ * server/node/tasks/topology/copies.h collects the facts and proposes the repairs.
  *
  * Before that, a running move is ended, unless the driver can finish it from the states of both
  * groups. A vault that has moved to a group without a copy is recorded as missing. Each repair

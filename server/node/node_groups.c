@@ -4,7 +4,7 @@
 
 #include "common/alloc.h"
 #include "server/node/checks/conditions.h"
-#include "server/node/tasks/replicas.h"
+#include "server/node/tasks/topology/replicas.h"
 #include "server/runtime/log.h"
 
 #include <stdio.h>
@@ -241,7 +241,7 @@ static void shred_copies(struct kl_node *node)
 }
 
 /* Opens the metadata group first, because its replica may hold the topology. With a stored
- * topology, only existing replicas are opened here, and tasks/replicas.c creates the others. */
+ * topology, only existing replicas are opened here, and tasks/topology/replicas.c creates the others. */
 enum kl_status kl_node_open_groups(struct kl_node *node, enum kl_exit *exit_code, char *err,
                                    size_t err_len)
 {
@@ -289,7 +289,7 @@ void kl_node_close_groups(struct kl_node *node)
     }
 }
 
-/* ---- changes while the node runs, which tasks/replicas.c decides ---- */
+/* ---- changes while the node runs, which tasks/topology/replicas.c decides ---- */
 
 struct kl_closed_replica {
     struct kl_host_uv *host;

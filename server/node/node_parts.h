@@ -10,17 +10,17 @@
 #include "server/crypto/keyring/keyring.h"
 #include "server/crypto/x509/validity.h"
 #include "server/gateway/gate.h"
-#include "server/node/datadir.h"
-#include "server/node/join.h"
-#include "server/node/membership.h"
+#include "server/node/datadir/datadir.h"
+#include "server/node/membership/join.h"
+#include "server/node/membership/membership.h"
 #include "server/node/node.h"
 #include "server/node/node_clock.h"
 #include "server/node/node_hsm.h"
-#include "server/node/tasks/backups.h"
-#include "server/node/tasks/moves.h"
-#include "server/node/tasks/reconciler.h"
-#include "server/node/tasks/rotation.h"
-#include "server/node/tasks/seal_manager.h"
+#include "server/node/tasks/backups/backups.h"
+#include "server/node/tasks/keyring/rotation.h"
+#include "server/node/tasks/keyring/seal_manager.h"
+#include "server/node/tasks/reconciler/reconciler.h"
+#include "server/node/tasks/topology/moves.h"
 #include "server/node/tasks/watchdog.h"
 #include "server/node/verifier/verifier.h"
 #include "server/peers/peers.h"
@@ -156,8 +156,9 @@ struct kl_node {
     _Atomic uint64_t expiring; /* The number of things about which the expiry scan warns. */
     struct kl_reconciler *reconciler;
     struct kl_node_upkeep upkeep;
-    _Atomic uint64_t cluster_backup_ms; /* See tasks/backup_age.h; 0 if no backup is known. */
-    struct kl_backups *backups;         /* NULL on a witness, which makes no backups. */
+    _Atomic uint64_t
+        cluster_backup_ms;      /* See tasks/backups/backup_age.h; 0 if no backup is known. */
+    struct kl_backups *backups; /* NULL on a witness, which makes no backups. */
     struct kl_node_moves *moves;
     struct kl_node_copies *copies;
     struct kl_verifier *verifier;
@@ -181,7 +182,7 @@ struct kl_node {
     /* True if the node's readiness and health depend on its replica. A replica that is added while
      * the node runs counts only once it votes, so that a new pairing takes no node out of service. */
     atomic_bool expected[KL_GROUPS_MAX];
-    /* A copy of data.guest for other threads; `data` belongs to tasks/replicas.c after start-up. */
+    /* A copy of data.guest for other threads; `data` belongs to tasks/topology/replicas.c after start-up. */
     atomic_bool guest[KL_GROUPS_MAX];
     /* The leader that was last logged for each group. Only that group's thread uses its entry. */
     uint64_t leaders[KL_GROUPS_MAX];
@@ -213,7 +214,7 @@ struct kl_node {
     /* The stall that the watchdog has seen since the reconciler's last round, if any. */
     _Atomic(enum kl_disk_state) last_stall;
     /* True if this process created the cluster and has seen no node of an older release. The
-     * feature level then rises automatically (server/node/level.h). */
+     * feature level then rises automatically (server/node/membership/level.h). */
     atomic_bool newborn;
     atomic_bool started; /* True once the groups are open and the background threads run. */
     atomic_bool stopping;

@@ -2,12 +2,12 @@
  * Connects server/peers to the rest of the node: decides whether to accept a peer's data directory,
  * routes incoming messages, and reacts when a peer rejects this node.
  */
-#include "server/node/level.h"
+#include "server/node/membership/level.h"
 
 #include "common/alloc.h"
 #include "server/config/settings.h"
-#include "server/node/later_recovery.h"
-#include "server/node/tasks/replicas.h"
+#include "server/node/datadir/later_recovery.h"
+#include "server/node/tasks/topology/replicas.h"
 #include "server/raft/libraft/message.h"
 #include "server/rpc/emergency.h"
 #include "server/runtime/log.h"

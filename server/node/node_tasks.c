@@ -5,13 +5,13 @@
 #include "server/node/node_parts.h"
 
 #include "common/alloc.h"
-#include "server/node/later_recovery.h"
-#include "server/node/level.h"
+#include "server/node/datadir/later_recovery.h"
+#include "server/node/membership/level.h"
 #include "server/node/metrics/expiry_scan.h"
-#include "server/node/tasks/copies.h"
 #include "server/node/tasks/disk_share.h"
-#include "server/node/tasks/issuers.h"
-#include "server/node/tasks/webhooks.h"
+#include "server/node/tasks/issuers/issuers.h"
+#include "server/node/tasks/topology/copies.h"
+#include "server/node/tasks/webhooks/webhooks.h"
 #include "server/rpc/emergency.h"
 #include "server/runtime/log.h"
 

@@ -4,10 +4,10 @@
 
 #include "server/crypto/pkey/cache.h"
 #include "server/node/checks/self_check.h"
-#include "server/node/level.h"
-#include "server/node/tasks/backup_age.h"
-#include "server/node/tasks/copies.h"
+#include "server/node/membership/level.h"
+#include "server/node/tasks/backups/backup_age.h"
 #include "server/node/tasks/disk_share.h"
+#include "server/node/tasks/topology/copies.h"
 
 #include <sys/statvfs.h>
 

@@ -3,8 +3,8 @@
 
 #include "common/alloc.h"
 #include "server/node/checks/self_check.h"
-#include "server/node/cluster_file.h"
-#include "server/node/datadir.h"
+#include "server/node/datadir/cluster_file.h"
+#include "server/node/datadir/datadir.h"
 #include "server/node/node_parts.h"
 
 #include <errno.h>

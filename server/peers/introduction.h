@@ -5,7 +5,7 @@
  * with the group id KL_PEER_INTRODUCTION_FRAMES. The member answers with a kluis.peer.Introduction
  * in such a frame, or rejects the connection as it would reject a handshake, and then closes it.
  * A request for proof of recoveries differs only in its first frame, which is a kluis.peer.Message
- * with recovery_nonce, and in the content of the answer (server/node/later_recovery.h).
+ * with recovery_nonce, and in the content of the answer (server/node/datadir/later_recovery.h).
  */
 #ifndef KL_INTRODUCTION_H
 #define KL_INTRODUCTION_H

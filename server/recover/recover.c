@@ -8,11 +8,11 @@
 #include "server/core/entry.h"
 #include "server/node/checks/start.h"
 #include "server/node/checks/system.h"
-#include "server/node/datadir.h"
+#include "server/node/datadir/datadir.h"
+#include "server/node/datadir/recoveries.h"
 #include "server/node/node.h"
-#include "server/node/recoveries.h"
-#include "server/node/tasks/copies.h"
-#include "server/node/tasks/seal_manager.h"
+#include "server/node/tasks/keyring/seal_manager.h"
+#include "server/node/tasks/topology/copies.h"
 #include "server/recover/arguments.h"
 #include "server/recover/recover_archive.h"
 #include "server/recover/recover_files.h"
@@ -432,7 +432,7 @@ static int judge(struct recovery *r)
     return code;
 }
 
-/* ---- the record that stops the lost nodes (server/node/later_recovery.h) ---- */
+/* ---- the record that stops the lost nodes (server/node/datadir/later_recovery.h) ---- */
 
 static struct kl_named_directory own_directory(const struct recovery *r)
 {

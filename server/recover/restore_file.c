@@ -5,7 +5,7 @@
 #include "common/arena.h"
 #include "common/names.h"
 #include "common/os/os.h"
-#include "server/node/tasks/seal_manager.h"
+#include "server/node/tasks/keyring/seal_manager.h"
 
 #include "archive.pb-c.h"
 

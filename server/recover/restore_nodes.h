@@ -6,7 +6,7 @@
 #ifndef KL_RESTORE_NODES_H
 #define KL_RESTORE_NODES_H
 
-#include "server/node/membership.h"
+#include "server/node/membership/membership.h"
 
 struct kl_restored_nodes {
     /* The caller sets these, and zeroes the rest. */

@@ -56,7 +56,7 @@ struct kl_layout {
     const struct kl_saved_cluster *saved;
     size_t first;   /* The index of the node that restores the backup. */
     bool shares;    /* The seal consists of shares, so there is no seal file. */
-    bool temporary; /* See server/node/temporary.h. */
+    bool temporary; /* See server/node/datadir/temporary.h. */
 };
 
 /* The next four functions return KL_INVALID_ARGUMENT for bad input, with a message in err. */

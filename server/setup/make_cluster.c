@@ -18,7 +18,7 @@
 #include "server/crypto/files.h"
 #include "server/crypto/keyring/keyring.h"
 #include "server/crypto/x509/ca.h"
-#include "server/node/dev.h"
+#include "server/node/dev/dev.h"
 #include "server/node/exit_codes.h"
 #include "server/recover/arguments.h"
 #include "server/recover/restore.h"

@@ -2,8 +2,10 @@
 kluis_program(kluis-check check_main.c)
 target_link_libraries(kluis-check PRIVATE kl_checker)
 
-set(node_sources membership.c tasks/env.c tasks/moves.c tasks/reconciler.c tasks/reconciler_clock.c tasks/reconciler_levels.c
-                 tasks/reconciler_members.c tasks/replicas.c tasks/runner.c tasks/topology_driver.c)
+set(node_sources membership/membership.c tasks/env.c tasks/topology/moves.c tasks/reconciler/reconciler.c
+                 tasks/reconciler/reconciler_clock.c tasks/reconciler/reconciler_levels.c
+                 tasks/reconciler/reconciler_members.c tasks/topology/replicas.c tasks/runner.c
+                 tasks/topology/topology_driver.c)
 list(TRANSFORM node_sources PREPEND ${PROJECT_SOURCE_DIR}/server/node/)
 kluis_library(kl_sim calls.c clients.c clock.c cuts.c datadir.c disk.c faults.c fitness.c heap.c log.c members.c net.c
               node.c node_view.c operator.c pins.c plan.c requests.c restores.c rounds.c run.c serve.c settle.c store.c tasks.c

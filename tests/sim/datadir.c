@@ -1,5 +1,5 @@
 /*
- * Gives the real task of server/node/tasks/replicas.c a simulated data directory. A simulated node
+ * Gives the real task of server/node/tasks/topology/replicas.c a simulated data directory. A simulated node
  * cannot block, so a replica finishes closing in later events, and is erased after that.
  */
 #include "tests/sim/work.h"

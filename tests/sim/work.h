@@ -4,9 +4,9 @@
 
 #include "tests/sim/regions.h"
 
-#include "server/node/tasks/moves.h"
-#include "server/node/tasks/reconciler.h"
-#include "server/node/tasks/replicas.h"
+#include "server/node/tasks/reconciler/reconciler.h"
+#include "server/node/tasks/topology/moves.h"
+#include "server/node/tasks/topology/replicas.h"
 
 /* As in a real node, old layouts and closed replicas stay allocated until the node stops. */
 struct sim_layout {
@@ -56,7 +56,7 @@ void sim_view_init(struct sim_node *n);
 /* Updates the view from the node's replica of the metadata group. */
 void sim_view_update(struct sim_node *n);
 /* Keeps the list of nodes outside the store, which a power cut may take back to an old state. A
- * node without a leader also asks a known node for the others (server/node/join_member.c). */
+ * node without a leader also asks a known node for the others (server/node/membership/join_member.c). */
 void sim_keep_nodes(void *node);
 /* Returns true if the node's own topology wants another node, or itself, in the group. */
 bool sim_wants(const struct sim_node *n, uint16_t group, uint64_t node_id);

@@ -15,7 +15,7 @@
 #include "tests/sim/rng.h"
 #include "tests/sim/store.h"
 
-#include "server/node/membership.h"
+#include "server/node/membership/membership.h"
 #include "server/raft/group/group.h"
 #include "server/retention/scheduler.h"
 #include "server/runtime/cluster_clock.h"

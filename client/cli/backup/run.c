@@ -12,7 +12,7 @@
  *
  * The directory holds the files of all vaults, so a run for all vaults lists it only once. A
  * scheduled backup does not list it at all, because the node passes the names of the vault's files in
- * KLUIS_BACKUP_FILES, as /NAME/NAME/ (see server/node/tasks/backup_files.h).
+ * KLUIS_BACKUP_FILES, as /NAME/NAME/ (see server/node/tasks/backups/backup_files.h).
  *
  * With --cluster, the run locks the directory exclusively and writes cluster-ID-TIMESTAMP.cluster.
  * ID is that of the recovery file, so it changes when the cluster is restored or recovered.

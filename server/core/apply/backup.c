@@ -1,7 +1,7 @@
 /*
  * Keeps the schedule of automatic vault backups. The vault's record holds the schedule and the next
  * due time. A DueRecord under that time lets the current leader find the backup
- * (server/node/tasks/backups.c). A completed backup advances the due time. From feature level 18
+ * (server/node/tasks/backups/backups.c). A completed backup advances the due time. From feature level 18
  * on, it must be a scheduled one, and a failure stays until the backup program has succeeded.
  */
 #include "server/core/apply/apply.h"

@@ -1,6 +1,6 @@
 /*
  * Declares how handlers reach the servers of trusted issuers. The node makes the requests on
- * threads of its own (server/node/tasks/issuers.c), so a handler waits with KL_STEP_WAIT and keeps
+ * threads of its own (server/node/tasks/issuers/issuers.c), so a handler waits with KL_STEP_WAIT and keeps
  * no worker busy.
  */
 #ifndef KL_HANDLERS_ACCESS_TRUST_H

@@ -1,6 +1,6 @@
 /*
  * Rewraps keys during a rotation, one batch per call: vault keys under a new root key, or object
- * keys under a new vault key. server/node/tasks/rotation.c makes the calls.
+ * keys under a new vault key. server/node/tasks/keyring/rotation.c makes the calls.
  */
 #include "server/handlers/parts.h"
 

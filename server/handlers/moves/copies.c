@@ -1,6 +1,6 @@
 /*
  * Handles the calls for the copies of vaults that a recovery has left: the Internal methods of the
- * check (server/node/tasks/copies.h), and the operator's calls that list and resolve fenced copies.
+ * check (server/node/tasks/topology/copies.h), and the operator's calls that list and resolve fenced copies.
  */
 #include "server/handlers/moves/moves.h"
 

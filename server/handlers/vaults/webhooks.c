@@ -1,5 +1,5 @@
 /*
- * Implements the Webhooks service. The deliveries are the work of server/node/tasks/webhooks.c.
+ * Implements the Webhooks service. The deliveries are the work of server/node/tasks/webhooks/webhooks.c.
  *
  * The query of a webhook's URL is encrypted together with the HMAC key and is never returned,
  * because services such as Azure Functions expect a credential there.

@@ -6,7 +6,7 @@
 #include "server/node/checks/self_check.h"
 #include "server/node/metrics/expiry_scan.h"
 #include "server/node/node_parts.h"
-#include "server/node/tasks/backup_age.h"
+#include "server/node/tasks/backups/backup_age.h"
 
 #include <errno.h>
 #include <limits.h>

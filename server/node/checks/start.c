@@ -2,8 +2,8 @@
 #include "server/node/checks/start.h"
 
 #include "common/alloc.h"
+#include "server/node/datadir/recoveries.h"
 #include "server/node/node_parts.h"
-#include "server/node/recoveries.h"
 #include "server/peers/peers_incarnation.h"
 
 #include <sys/stat.h>

@@ -5,7 +5,7 @@
 #ifndef KL_NODE_CHECKS_START_H
 #define KL_NODE_CHECKS_START_H
 
-#include "server/node/tasks/seal_manager.h"
+#include "server/node/tasks/keyring/seal_manager.h"
 
 enum { KL_START_WHY_LEN = 1024 };
 

@@ -11,10 +11,10 @@
 
 #include "server/node/checks/conditions.h"
 #include "server/node/checks/self_check.h"
-#include "server/node/tasks/copies.h"
 #include "server/node/tasks/disk_share.h"
-#include "server/node/tasks/issuers.h"
-#include "server/node/tasks/webhooks.h"
+#include "server/node/tasks/issuers/issuers.h"
+#include "server/node/tasks/topology/copies.h"
+#include "server/node/tasks/webhooks/webhooks.h"
 #include "server/rpc/emergency.h"
 
 #include <stdio.h>

@@ -6,9 +6,9 @@
 
 #include "server/node/metrics/expiry_scan.h"
 #include "server/node/node_parts.h"
-#include "server/node/tasks/backup_age.h"
-#include "server/node/tasks/issuers.h"
-#include "server/node/tasks/webhooks.h"
+#include "server/node/tasks/backups/backup_age.h"
+#include "server/node/tasks/issuers/issuers.h"
+#include "server/node/tasks/webhooks/webhooks.h"
 
 #include <assert.h>
 #include <math.h>

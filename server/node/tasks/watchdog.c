@@ -4,7 +4,7 @@
 #include "common/alloc.h"
 #include "server/core/level.h"
 #include "server/gateway/gate.h"
-#include "server/node/membership.h"
+#include "server/node/membership/membership.h"
 #include "server/peers/peers.h"
 #include "server/rpc/dispatch.h"
 #include "server/rpc/transport/rpc_server.h"

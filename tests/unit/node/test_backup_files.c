@@ -1,5 +1,5 @@
 /* Tests that the node knows the files in backup_dir without listing it for each backup. */
-#include "server/node/tasks/backup_files.h"
+#include "server/node/tasks/backups/backup_files.h"
 #include "tests/lib/test.h"
 
 #include <fcntl.h>

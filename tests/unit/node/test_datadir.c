@@ -1,5 +1,5 @@
 /* Tests which files a node requires of a replica that it has opened before. */
-#include "server/node/datadir.h"
+#include "server/node/datadir/datadir.h"
 #include "tests/lib/test.h"
 
 #include <stdio.h>

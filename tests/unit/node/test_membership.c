@@ -1,7 +1,7 @@
 /* Tests the rules by which nodes are added, become voters, are replaced and leave. */
 #include "tests/lib/test.h"
 
-#include "server/node/membership.h"
+#include "server/node/membership/membership.h"
 
 #include <raft.h>
 #include <string.h>

@@ -2,7 +2,7 @@
  * Tests running external programs: the node always learns how they ended, and they inherit none of
  * its descriptors or environment.
  */
-#include "server/node/tasks/program.h"
+#include "server/node/tasks/backups/program.h"
 #include "server/runtime/clock.h"
 #include "tests/lib/test.h"
 

@@ -1,5 +1,5 @@
 /* Tests that the webhooks of some vaults cannot take all senders or tests from the others. */
-#include "server/node/tasks/webhook_queue.h"
+#include "server/node/tasks/webhooks/webhook_queue.h"
 
 #include "common/limits.h"
 #include "tests/lib/test.h"
