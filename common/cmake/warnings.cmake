@@ -25,6 +25,17 @@ endif()
 # option, gcc clears only the union's first member. It applies to every target, because the generated code needs it too.
 add_compile_options($<$<C_COMPILER_ID:GNU>:-fzero-init-padding-bits=all>)
 
+# These options guard against stack clashes, changed control flow (one option for x86, one for ARM) and uninitialised
+# locals. They apply to every target, because the linker marks a program as protected only if all its objects are.
+include(CheckCCompilerFlag)
+foreach(flag -fstack-clash-protection -fcf-protection=full -mbranch-protection=standard -ftrivial-auto-var-init=zero)
+  string(MAKE_C_IDENTIFIER "KLUIS_HAVE${flag}" supported)
+  check_c_compiler_flag(${flag} ${supported})
+  if(${supported})
+    add_compile_options(${flag})
+  endif()
+endforeach()
+
 # Some compilers define it themselves, and would warn of a second definition.
 include(CheckCSourceCompiles)
 set(CMAKE_REQUIRED_FLAGS -O2)
