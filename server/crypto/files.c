@@ -3,6 +3,7 @@
  */
 #include "server/crypto/files.h"
 #include "common/os/os.h"
+#include "common/os/replace.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -19,27 +20,6 @@ static bool sync_directory(const char *path)
 {
     /* The caller may be allowed to write to the directory but not to list it. */
     return kl_os_sync_parent(path) || errno == EACCES;
-}
-
-/* Renames `temporary` to `path`, but fails if `path` exists. */
-static bool rename_new(const char *temporary, const char *path)
-{
-    int fd;
-
-    if (renameat2(AT_FDCWD, temporary, AT_FDCWD, path, RENAME_NOREPLACE) == 0) {
-        return true;
-    }
-    if (errno != EINVAL && errno != ENOSYS) {
-        return false;
-    }
-    /* The file system lacks RENAME_NOREPLACE, so reserve the name with an exclusive create
-     * first. */
-    fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
-    if (fd < 0) {
-        return false;
-    }
-    (void)close(fd);
-    return rename(temporary, path) == 0;
 }
 
 /* Copies the owner, group and mode of the file being replaced, because root often renews files that
@@ -62,8 +42,7 @@ enum kl_status kl_file_write(const char *path, struct kl_bytes content, mode_t m
                              char *err, size_t err_len)
 {
     char temporary[PATH_MAX];
-    enum kl_status st = KL_IO;
-    const char *at = path;
+    bool taken;
     int fd;
 
     if (strlen(path) + SUFFIX_LEN >= sizeof temporary) {
@@ -84,20 +63,12 @@ enum kl_status kl_file_write(const char *path, struct kl_bytes content, mode_t m
     if (replace) {
         take_after(fd, path, mode);
     }
-    if (!kl_os_write_all(fd, content) || fsync(fd) != 0) {
-        at = temporary;
-    } else if (replace ? rename(temporary, path) == 0 : rename_new(temporary, path)) {
-        st = sync_directory(path) ? KL_OK : KL_IO;
-    } else if (errno == EEXIST) {
-        st = KL_ALREADY_EXISTS;
+    if (kl_os_complete_file(fd, content, temporary, path, replace) && sync_directory(path)) {
+        return KL_OK;
     }
-    if (st != KL_OK) {
-        (void)snprintf(err, err_len, "%s: %s", at,
-                       st == KL_ALREADY_EXISTS ? exists : strerrordesc_np(errno));
-        (void)unlink(temporary);
-    }
-    (void)close(fd);
-    return st;
+    taken = errno == EEXIST;
+    (void)snprintf(err, err_len, "%s: %s", path, taken ? exists : strerrordesc_np(errno));
+    return taken ? KL_ALREADY_EXISTS : KL_IO;
 }
 
 enum kl_status kl_file_keep(const char *path, char *kept, size_t kept_len)

@@ -5,7 +5,7 @@
 #include "server/peers/peers_incarnation.h"
 
 #include "common/bytes.h"
-#include "common/os/os.h"
+#include "common/os/replace.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -188,25 +188,17 @@ static enum kl_status load(struct kl_incarnations *l)
  * disk space. */
 static enum kl_status make(struct kl_incarnations *l, const char *dir, const char *path)
 {
-    uint8_t slot[KL_INCARNATIONS_SLOT];
-    char temp[PATH_LEN + 8];
-    enum kl_status st = KL_OK;
+    uint8_t slots[2][KL_INCARNATIONS_SLOT];
 
-    (void)snprintf(temp, sizeof temp, "%s.new", path);
-    l->incarnation = KL_INCARNATIONS_UNCOUNTED;
-    l->fd = open(temp, O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    if (l->fd < 0) {
+    for (unsigned i = 0; i < 2; i++) {
+        kl_incarnations_pack(l, KL_INCARNATIONS_UNCOUNTED, slots[(l->writes + 1) % 2]);
+        kl_incarnations_written(l, KL_INCARNATIONS_UNCOUNTED);
+    }
+    if (!kl_os_replace(dir, strrchr(path, '/') + 1, kl_bytes_of(slots, sizeof slots))) {
         return failed();
     }
-    for (unsigned i = 0; st == KL_OK && i < 2; i++) {
-        kl_incarnations_pack(l, l->incarnation, slot);
-        st = kl_incarnations_write(l->fd, slot);
-        kl_incarnations_written(l, l->incarnation);
-    }
-    if (st == KL_OK && (rename(temp, path) != 0 || !kl_os_sync_dir(dir))) {
-        st = KL_IO;
-    }
-    return st;
+    l->fd = open(path, O_RDWR | O_CLOEXEC);
+    return l->fd < 0 ? KL_IO : KL_OK;
 }
 
 /* Opens the incarnation file, or creates it if it is missing or corrupt. A file that exists but

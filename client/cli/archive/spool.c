@@ -5,6 +5,7 @@
 #include "common/hash.h"
 #include "common/names.h"
 #include "common/os/os.h"
+#include "common/os/replace.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -21,16 +22,6 @@ bool kl_cli_spool_failed(struct kl_why *why)
     return kl_explain(
         why, "cannot use a file in %s: %s; make room there, or set TMPDIR to another directory",
         kl_os_temporary_dir(), strerror(errno));
-}
-
-/* Replaces a small file atomically and durably. */
-static bool replace(int dir_fd, const char *name, struct kl_bytes content)
-{
-    const int fd = openat(dir_fd, "new", O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    const bool ok = fd >= 0 && kl_os_write_all(fd, content) && fdatasync(fd) == 0;
-
-    return fd >= 0 && close(fd) == 0 && ok && renameat(dir_fd, "new", dir_fd, name) == 0 &&
-           fsync(dir_fd) == 0;
 }
 
 /* ---- the directory of a destination ---- */
@@ -85,7 +76,7 @@ bool kl_cli_spool_open(struct kl_cli_archiver *a, bool *known, struct kl_why *wh
 
 bool kl_cli_spool_remember(const struct kl_cli_archiver *a, struct kl_why *why)
 {
-    return replace(a->spool_fd, "marker", kl_bytes_of(a->id, sizeof a->id)) ||
+    return kl_os_replace_at(a->spool_fd, "marker", kl_bytes_of(a->id, sizeof a->id)) ||
            kl_cli_spool_failed(why);
 }
 
@@ -277,7 +268,7 @@ bool kl_cli_spool_save(const struct kl_cli_chain *c, struct kl_why *why)
         json_pack(CHAIN_FIELDS, "numbers", numbers, "closed", c->closed, "groups", groups));
     ok = (json_dump_callback(state, add_text, &text, JSON_COMPACT) == 0 &&
           sync_file(c, c->last.number) && sync_file(c, c->last.number + 1) &&
-          replace(c->dir_fd, "state", kl_buf_bytes(&text))) ||
+          kl_os_replace_at(c->dir_fd, "state", kl_buf_bytes(&text))) ||
          kl_cli_spool_failed(why);
     json_decref(state);
     kl_buf_wipe(&text);

@@ -7,6 +7,7 @@
 #include "common/alloc.h"
 #include "common/buf.h"
 #include "common/os/os.h"
+#include "common/os/replace.h"
 #include "common/text.h"
 
 #include <errno.h>
@@ -182,19 +183,13 @@ static int write_file(struct kl_cli *cli, const char *path, const void *p, size_
         return write_failed(cli, path);
     }
     code = kl_cli_set_access(cli, fd, path, access);
-    if (code == KL_CLI_OK && (!kl_os_write_all(fd, kl_bytes_of(p, n)) || !kl_os_sync_file(fd))) {
-        code = write_failed(cli, path);
-    }
-    if (close(fd) != 0 && code == KL_CLI_OK) {
-        code = write_failed(cli, path);
-    }
-    if (code == KL_CLI_OK &&
-        !(force ? rename(temporary, path) == 0 : kl_os_rename_new(temporary, path))) {
-        code = write_failed(cli, path);
-    }
     if (code != KL_CLI_OK) {
+        (void)close(fd);
         (void)unlink(temporary);
         return code;
+    }
+    if (!kl_os_complete_file(fd, kl_bytes_of(p, n), temporary, path, force)) {
+        return write_failed(cli, path);
     }
     (void)kl_os_sync_parent(path);
     return KL_CLI_OK;

@@ -5,6 +5,7 @@
 #include "common/hash.h"
 #include "common/names.h"
 #include "common/os/os.h"
+#include "common/os/replace.h"
 #include "server/core/topology.h"
 #include "server/peers/introduction.h"
 
@@ -128,9 +129,9 @@ enum kl_status kl_introduction_pack(const struct kl_view *metadata, const char *
 
 enum { HASH_LEN = 4, FILE_MAX = KL_INTRODUCTION_MAX + HASH_LEN };
 
-static const char *path_of(const char *data_dir, const char *suffix, char out[PATH_LEN])
+static const char *path_of(const char *data_dir, char out[PATH_LEN])
 {
-    (void)snprintf(out, PATH_LEN, "%s/cluster%s", data_dir, suffix);
+    (void)snprintf(out, PATH_LEN, "%s/cluster", data_dir);
     return out;
 }
 
@@ -138,13 +139,13 @@ bool kl_cluster_file_exists(const char *data_dir)
 {
     char path[PATH_LEN];
 
-    return access(path_of(data_dir, "", path), F_OK) == 0;
+    return access(path_of(data_dir, path), F_OK) == 0;
 }
 
 Kluis__Peer__Introduction *kl_cluster_file_read(const char *data_dir)
 {
     char path[PATH_LEN];
-    const int fd = open(path_of(data_dir, "", path), O_RDONLY | O_CLOEXEC);
+    const int fd = open(path_of(data_dir, path), O_RDONLY | O_CLOEXEC);
     Kluis__Peer__Introduction *m = NULL;
     uint8_t *bytes;
     size_t len = 0;
@@ -165,27 +166,17 @@ Kluis__Peer__Introduction *kl_cluster_file_read(const char *data_dir)
 
 enum kl_status kl_cluster_file_write(const char *data_dir, struct kl_bytes packed)
 {
-    char path[PATH_LEN];
-    char temp[PATH_LEN];
-    const int fd =
-        open(path_of(data_dir, ".new", temp), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    uint8_t hash[HASH_LEN];
+    uint8_t *file = kl_malloc(packed.len + HASH_LEN);
     bool written;
-    int cause;
 
-    if (fd < 0) {
+    if (file == NULL) {
+        errno = ENOMEM;
         return KL_IO;
     }
-    kl_put_be32(hash, kl_hash(KL_HASH_START, packed.ptr, packed.len));
-    written = kl_os_write_all(fd, packed) && kl_os_write_all(fd, kl_bytes_of(hash, sizeof hash)) &&
-              fsync(fd) == 0 && rename(temp, path_of(data_dir, "", path)) == 0 &&
-              kl_os_sync_dir(data_dir);
-    cause = errno;
-    (void)close(fd);
-    if (!written) {
-        (void)unlink(temp);
-    }
-    errno = cause;
+    memcpy(file, packed.ptr, packed.len);
+    kl_put_be32(file + packed.len, kl_hash(KL_HASH_START, packed.ptr, packed.len));
+    written = kl_os_replace(data_dir, "cluster", kl_bytes_of(file, packed.len + HASH_LEN));
+    kl_free(file);
     return written ? KL_OK : KL_IO;
 }
 

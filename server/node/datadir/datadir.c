@@ -4,6 +4,7 @@
 #include "common/bytes.h"
 #include "common/names.h"
 #include "common/os/os.h"
+#include "common/os/replace.h"
 
 #include <assert.h>
 #include <dirent.h>
@@ -55,37 +56,9 @@ static void say_unfinished(char *err, size_t err_len, const char *dir)
         "directory");
 }
 
-/* Replaces a file atomically: writes a temporary file, syncs it, renames it, and syncs the
- * directory. A crash leaves either the old or the new contents. */
-static enum kl_status replace_file(const char *dir, const char *temp, const char *path,
-                                   struct kl_bytes content)
+static enum kl_status write_file(const char *dir, const char *name, const char *text)
 {
-    enum kl_status st = KL_IO;
-    int fd = -1;
-
-    fd = open(temp, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    if (fd < 0 || !kl_os_write_all(fd, content) || fsync(fd) != 0) {
-        goto out;
-    }
-    if (rename(temp, path) != 0) {
-        goto out;
-    }
-    if (kl_os_sync_dir(dir)) {
-        st = KL_OK;
-    }
-out:
-    if (fd >= 0) {
-        (void)close(fd);
-    }
-    return st;
-}
-
-static enum kl_status write_file(const char *dir, const char *path, const char *text)
-{
-    char temp[PATH_LEN];
-
-    return join_path(temp, dir, "identity.new") ? replace_file(dir, temp, path, kl_bytes_str(text))
-                                                : KL_IO;
+    return kl_os_replace(dir, name, kl_bytes_str(text)) ? KL_OK : KL_IO;
 }
 
 enum kl_status kl_datadir_note_read(const char *dir, const char *name, char *text, size_t text_len)
@@ -106,28 +79,9 @@ enum kl_status kl_datadir_note_read(const char *dir, const char *name, char *tex
     return KL_OK;
 }
 
-enum kl_status kl_datadir_replace(const char *dir, const char *name, struct kl_bytes content)
-{
-    char path[PATH_LEN];
-    char temp[PATH_LEN + 8];
-
-    if (!join_path(path, dir, name)) {
-        return KL_IO;
-    }
-    (void)snprintf(temp, sizeof temp, "%s.new", path);
-    if (replace_file(dir, temp, path, content) != KL_OK) {
-        const int cause = errno;
-
-        (void)unlink(temp);
-        errno = cause;
-        return KL_IO;
-    }
-    return KL_OK;
-}
-
 enum kl_status kl_datadir_note_write(const char *dir, const char *name, const char *text)
 {
-    const enum kl_status st = kl_datadir_replace(dir, name, kl_bytes_str(text));
+    const enum kl_status st = write_file(dir, name, text);
     char path[PATH_LEN];
 
     if (st != KL_OK && join_path(path, dir, name)) {
@@ -179,7 +133,7 @@ enum kl_status kl_datadir_create(const char *dir, const char *cluster, uint64_t 
         return st;
     }
     identity_text(cluster, node_id, uuid, initial, text);
-    st = write_file(dir, path, text);
+    st = write_file(dir, "identity", text);
     if (st != KL_OK) {
         say(err, err_len, path, strerror(errno));
     }
@@ -515,7 +469,7 @@ enum kl_status kl_datadir_note_groups(const char *dir, struct kl_datadir *d, con
     if (len == before) {
         return KL_OK;
     }
-    st = write_file(dir, path, text);
+    st = write_file(dir, "identity", text);
     if (st != KL_OK) {
         say(err, err_len, path, strerror(errno));
         return st;
@@ -553,7 +507,7 @@ enum kl_status kl_datadir_note_left(const char *dir, uint16_t group,
     (void)snprintf(text, sizeof text, "term %llu\nindex %llu\ngeneration %llu\n",
                    (unsigned long long)left->term, (unsigned long long)left->index,
                    (unsigned long long)left->generation);
-    return left_path(path, dir, group) ? write_file(dir, path, text) : KL_IO;
+    return left_path(path, dir, group) ? write_file(dir, strrchr(path, '/') + 1, text) : KL_IO;
 }
 
 static bool take_number(const char **text, const char *key, uint64_t *out)
@@ -593,7 +547,7 @@ static enum kl_status forget_group(const char *dir, uint16_t group, char *err, s
 
     if (at != NULL) {
         memmove(at + 1, at + len, strlen(at + len) + 1);
-        st = write_file(dir, path, text);
+        st = write_file(dir, "identity", text);
         if (st != KL_OK) {
             say(err, err_len, path, strerror(errno));
         }
@@ -704,11 +658,9 @@ static enum kl_status look_inside(const char *dir, bool empty, char *err, size_t
 
 static enum kl_status begin_to_fill(const char *dir, const char *text, char *err, size_t err_len)
 {
-    char path[PATH_LEN];
     enum kl_status st = look_inside(dir, is_unfinished(dir), err, err_len);
 
-    if (st == KL_OK &&
-        (!join_path(path, dir, unfinished) || write_file(dir, path, text) != KL_OK)) {
+    if (st == KL_OK && write_file(dir, unfinished, text) != KL_OK) {
         st = errno == ENOSPC ? KL_NO_SPACE : KL_IO;
         say(err, err_len, dir, strerror(errno));
     }

@@ -80,9 +80,6 @@ KL_MUST_USE enum kl_status kl_datadir_peek(const char *dir, const char *cluster,
  * or longer than text_len - 2 bytes. */
 KL_MUST_USE enum kl_status kl_datadir_note_read(const char *dir, const char *name, char *text,
                                                 size_t text_len);
-/* Replaces DIR/NAME atomically. On KL_IO, errno has the cause and an earlier file is not lost. */
-KL_MUST_USE enum kl_status kl_datadir_replace(const char *dir, const char *name,
-                                              struct kl_bytes content);
 /* Replaces DIR/NAME atomically. On KL_IO the old note is removed, so that it cannot mislead. */
 KL_MUST_USE enum kl_status kl_datadir_note_write(const char *dir, const char *name,
                                                  const char *text);

@@ -6,6 +6,7 @@
 #include "common/names.h"
 #include "common/os/datetime.h"
 #include "common/os/os.h"
+#include "common/os/replace.h"
 #include "server/node/datadir/datadir.h"
 #include "server/peers/peers_incarnation.h"
 
@@ -213,7 +214,9 @@ enum kl_status kl_recoveries_write(const char *data_dir, const struct kl_recover
 
     st = st == KL_OK ? kl_buf_put(&file, list->known, list->n * ENTRY_LEN) : st;
     st = st == KL_OK ? kl_buf_put_be32(&file, kl_hash(KL_HASH_START, file.ptr, file.len)) : st;
-    st = st == KL_OK ? kl_datadir_replace(data_dir, file_name, kl_buf_bytes(&file)) : st;
+    if (st == KL_OK && !kl_os_replace(data_dir, file_name, kl_buf_bytes(&file))) {
+        st = KL_IO;
+    }
     if (st != KL_OK) {
         (void)snprintf(err, err_len, "%s/%s: %s", data_dir, file_name,
                        strerror(st == KL_IO ? errno : ENOMEM));

@@ -1,11 +1,14 @@
 /* Tests the shared wrappers of system calls, and the date parser that every front end uses. */
 #include "common/os/datetime.h"
 #include "common/os/os.h"
+#include "common/os/replace.h"
 #include "tests/lib/test.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <pthread.h>
+#include <stdio.h>
+#include <stdlib.h>
 #include <unistd.h>
 
 enum { LONG_LEN = 1 << 20 }; /* This is more than a pipe holds, so reads and writes are short. */
@@ -49,6 +52,36 @@ TEST(os, failures_leave_their_cause_in_errno)
     CHECK(!kl_os_sync_parent("/dev/full/file") && errno == ENOTDIR);
     CHECK(kl_os_sync_parent("a-name-in-the-current-directory"));
     CHECK(close(full) == 0);
+}
+
+static const char *text_of(int fd)
+{
+    static char text[64];
+    size_t len = 0;
+
+    CHECK(kl_os_read_all(fd, text, sizeof text - 1, &len) && close(fd) == 0);
+    text[len] = '\0';
+    return text;
+}
+
+TEST(os, a_failed_replacement_keeps_the_old_file_and_leaves_no_other)
+{
+    char dir[] = "/tmp/kluis-os-XXXXXX";
+    char path[64], temporary[64];
+
+    CHECK(mkdtemp(dir) != NULL);
+    (void)snprintf(path, sizeof path, "%s/file", dir);
+    (void)snprintf(temporary, sizeof temporary, "%s/file.new", dir);
+    CHECK(kl_os_replace(dir, "file", kl_bytes_str("the first")));
+    CHECK(kl_os_replace(dir, "file", kl_bytes_str("second")));
+
+    CHECK(symlink("/dev/full", temporary) == 0);
+    CHECK(!kl_os_replace(dir, "file", kl_bytes_str("third")) && errno == ENOSPC);
+    CHECK(!kl_os_complete_file(open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600),
+                               kl_bytes_str("fourth"), temporary, path, false) &&
+          errno == EEXIST);
+    CHECK_STR(text_of(open(path, O_RDONLY | O_CLOEXEC)), "second");
+    CHECK(unlink(path) == 0 && rmdir(dir) == 0);
 }
 
 TEST(os, a_deadline_is_normalised)
