@@ -5,6 +5,7 @@
 #include "common/fs/work_file.h"
 #include "common/names.h"
 #include "common/os/os.h"
+#include "common/os/spawn.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -12,7 +13,6 @@
 #include <limits.h>
 #include <poll.h>
 #include <signal.h>
-#include <spawn.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -157,25 +157,14 @@ static char **environment(void)
 /* Starts a program with these standard streams, where -1 means /dev/null. Returns 0 or an errno. */
 static int spawn(char *const argv[], const int streams[3], pid_t *pid)
 {
-    posix_spawn_file_actions_t files;
-    posix_spawnattr_t attributes;
     char **env = environment();
-    sigset_t none;
-    int error = env == NULL ? ENOMEM : 0;
+    const struct kl_spawn program = {.program = argv[0],
+                                     .args = argv,
+                                     .env = env,
+                                     .fds = {streams[0], streams[1], streams[2]},
+                                     .fds_n = 3};
+    const int error = env == NULL ? ENOMEM : kl_os_spawn(&program, pid);
 
-    (void)posix_spawn_file_actions_init(&files);
-    for (int fd = 0; error == 0 && fd < 3; fd++) {
-        error = streams[fd] < 0
-                    ? posix_spawn_file_actions_addopen(&files, fd, "/dev/null", O_RDWR, 0)
-                    : posix_spawn_file_actions_adddup2(&files, streams[fd], fd);
-    }
-    (void)sigemptyset(&none);
-    (void)posix_spawnattr_init(&attributes);
-    (void)posix_spawnattr_setsigmask(&attributes, &none);
-    (void)posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETSIGMASK);
-    error = error == 0 ? posix_spawnp(pid, argv[0], &files, &attributes, argv, env) : error;
-    (void)posix_spawnattr_destroy(&attributes);
-    (void)posix_spawn_file_actions_destroy(&files);
     kl_free((void *)env);
     return error;
 }

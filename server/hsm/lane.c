@@ -1,13 +1,13 @@
 /* Starts, queries and stops one HSM helper process. */
 #include "server/hsm/lane.h"
 
+#include "common/os/spawn.h"
 #include "server/hsm/hsm.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <poll.h>
 #include <signal.h>
-#include <spawn.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -16,34 +16,22 @@
 
 enum { GRACE_MS = 200, GONE_MS = 1000 };
 
-/* Starts the helper. The socket is moved to its fixed descriptor first, because it may currently be
- * 0, 1 or 2. Those go to /dev/null, because a module's output could contain the PIN. A separate
- * process group keeps Ctrl-C from killing the helper while the node drains. */
+/* Starts the helper. Its standard streams go to /dev/null, because a module's output could contain
+ * the PIN. It is isolated, so that Ctrl-C does not kill it while the node drains. */
 static int spawn(const char *program, int end, pid_t *pid)
 {
     char name[] = "kluisd";
     char task[] = KL_HSM_HELPER;
     char *const args[] = {name, task, NULL};
-    posix_spawn_file_actions_t files;
-    posix_spawnattr_t how;
-    sigset_t signals;
-    int rc;
+    const struct kl_spawn helper = {
+        .program = program,
+        .args = args,
+        .env = environ,
+        .fds = {KL_SPAWN_NULL, KL_SPAWN_NULL, KL_SPAWN_NULL, [KL_HSM_HELPER_FD] = end},
+        .fds_n = KL_HSM_HELPER_FD + 1,
+        .isolated = true};
 
-    (void)posix_spawn_file_actions_init(&files);
-    (void)posix_spawnattr_init(&how);
-    (void)sigemptyset(&signals);
-    (void)posix_spawnattr_setsigmask(&how, &signals);
-    (void)posix_spawnattr_setpgroup(&how, 0);
-    (void)posix_spawnattr_setflags(&how, POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETPGROUP);
-    rc = posix_spawn_file_actions_adddup2(&files, end, KL_HSM_HELPER_FD);
-    for (int fd = 0; fd < KL_HSM_HELPER_FD && rc == 0; fd++) {
-        rc = posix_spawn_file_actions_addopen(&files, fd, "/dev/null", O_RDWR, 0);
-    }
-    rc = rc == 0 ? posix_spawn_file_actions_addclosefrom_np(&files, KL_HSM_HELPER_FD + 1) : rc;
-    rc = rc == 0 ? posix_spawn(pid, program, &files, &how, args, environ) : rc;
-    (void)posix_spawnattr_destroy(&how);
-    (void)posix_spawn_file_actions_destroy(&files);
-    return rc;
+    return kl_os_spawn(&helper, pid);
 }
 
 /* Waits up to limit_ms for the helper to exit, which closes its socket. Returns true if it did. */

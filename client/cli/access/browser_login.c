@@ -10,11 +10,11 @@
 #include "common/base64.h"
 #include "common/http/listener.h"
 #include "common/os/os.h"
+#include "common/os/spawn.h"
 #include "common/pkce.h"
 
 #include <errno.h>
 #include <fcntl.h>
-#include <spawn.h>
 #include <string.h>
 #include <sys/random.h>
 #include <unistd.h>
@@ -155,18 +155,17 @@ static void open_browser(const struct kl_cli *cli, char *url)
     const bool desktop =
         kl_cli_env(cli, "DISPLAY") != NULL || kl_cli_env(cli, "WAYLAND_DISPLAY") != NULL;
     char *const words[] = {kl_cli_pb(chosen == NULL ? "xdg-open" : chosen), url, NULL};
-    posix_spawn_file_actions_t files;
+    /* The browser may outlive this command, so it must not hold the command's pipes open. */
+    const struct kl_spawn browser = {.program = words[0],
+                                     .args = words,
+                                     .env = environ,
+                                     .fds = {KL_SPAWN_NULL, KL_SPAWN_NULL, KL_SPAWN_NULL},
+                                     .fds_n = 3};
     pid_t pid;
 
-    if ((chosen == NULL && !desktop) || posix_spawn_file_actions_init(&files) != 0) {
-        return;
+    if (chosen != NULL || desktop) {
+        (void)kl_os_spawn(&browser, &pid);
     }
-    /* The browser may outlive this command, so it must not hold the command's pipes open. */
-    for (int fd = 0; fd <= STDERR_FILENO; fd++) {
-        (void)posix_spawn_file_actions_addopen(&files, fd, "/dev/null", O_RDWR, 0);
-    }
-    (void)posix_spawnp(&pid, words[0], &files, NULL, words, environ);
-    (void)posix_spawn_file_actions_destroy(&files);
 }
 
 /* Returns the code if the request is exactly the login page's redirect for this login, or NULL. */

@@ -1,13 +1,13 @@
 /* Runs an external program with a time limit; see program.h. */
 #include "server/node/tasks/backups/program.h"
 
+#include "common/os/spawn.h"
 #include "server/runtime/clock.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <poll.h>
 #include <signal.h>
-#include <spawn.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/wait.h>
@@ -39,32 +39,17 @@ struct ending {
     bool late, killed;
 };
 
-/* Spawns the program in its own process group. The pipe `errors` is duplicated to stderr first,
- * because it may have one of the descriptor numbers that are then reopened or closed. */
+/* Starts the program in its own process group, with the pipe `errors` as its stderr. */
 static int start(const struct kl_program *p, int errors, pid_t *pid)
 {
-    posix_spawn_file_actions_t files;
-    posix_spawnattr_t how;
-    sigset_t signals;
-    int rc;
+    const struct kl_spawn program = {.program = p->args[0],
+                                     .args = p->args,
+                                     .env = p->env,
+                                     .fds = {KL_SPAWN_NULL, KL_SPAWN_NULL, errors},
+                                     .fds_n = 3,
+                                     .isolated = true};
 
-    (void)posix_spawn_file_actions_init(&files);
-    (void)posix_spawnattr_init(&how);
-    (void)sigemptyset(&signals);
-    (void)posix_spawnattr_setsigmask(&how, &signals);
-    (void)sigfillset(&signals);
-    (void)posix_spawnattr_setsigdefault(&how, &signals);
-    (void)posix_spawnattr_setpgroup(&how, 0);
-    (void)posix_spawnattr_setflags(&how, POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF |
-                                             POSIX_SPAWN_SETPGROUP);
-    rc = posix_spawn_file_actions_adddup2(&files, errors, 2);
-    rc = rc == 0 ? posix_spawn_file_actions_addopen(&files, 0, "/dev/null", O_RDONLY, 0) : rc;
-    rc = rc == 0 ? posix_spawn_file_actions_addopen(&files, 1, "/dev/null", O_WRONLY, 0) : rc;
-    rc = rc == 0 ? posix_spawn_file_actions_addclosefrom_np(&files, 3) : rc;
-    rc = rc == 0 ? posix_spawnp(pid, p->args[0], &files, &how, p->args, p->env) : rc;
-    (void)posix_spawnattr_destroy(&how);
-    (void)posix_spawn_file_actions_destroy(&files);
-    return rc;
+    return kl_os_spawn(&program, pid);
 }
 
 bool kl_program_is_warning(const char *line)
