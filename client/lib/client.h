@@ -269,6 +269,10 @@ uint64_t kl_client_until_us(const struct kluis_client *client, uint32_t timeout_
 uint32_t kl_client_left_ms(uint64_t until_us);
 /* Returns a non-cryptographic random number (xorshift64*). The caller holds the lock. */
 uint64_t kl_client_random(struct kluis_client *client);
+/* Returns an exponential backoff with jitter, so that clients that failed together do not retry
+ * together. The caller holds the lock. */
+uint64_t kl_client_backoff_us(struct kluis_client *client, unsigned doublings);
+
 /* ---- work that must run without the lock ---- */
 
 struct kl_send {

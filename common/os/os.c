@@ -175,6 +175,13 @@ uint64_t kl_os_monotonic_us(void)
     return (uint64_t)now.tv_sec * US_PER_S + (uint64_t)now.tv_nsec / NS_PER_US;
 }
 
+void kl_os_sleep_us(uint64_t us)
+{
+    const struct timespec pause = {(time_t)(us / US_PER_S), (long)(us % US_PER_S) * NS_PER_US};
+
+    (void)nanosleep(&pause, NULL);
+}
+
 struct timespec kl_os_deadline(uint64_t us)
 {
     const uint64_t until = kl_os_monotonic_us() + us;

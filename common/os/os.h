@@ -51,6 +51,9 @@ bool kl_os_remove_tree(const char *dir);
  * tests can replace. */
 uint64_t kl_os_monotonic_us(void);
 
+/* Sleeps for that many microseconds, or until a signal is handled. */
+void kl_os_sleep_us(uint64_t us);
+
 /* Returns the deadline that is `us` microseconds from now, for a timed wait on CLOCK_MONOTONIC. */
 struct timespec kl_os_deadline(uint64_t us);
 

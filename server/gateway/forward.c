@@ -6,6 +6,7 @@
  */
 #include "server/gateway/gate_impl.h"
 
+#include "common/backoff.h"
 #include "common/hash.h"
 #include "common/os/os.h"
 #include "server/rpc/transport/envelope.h"
@@ -131,8 +132,7 @@ static void ask_later(struct kl_exchange *x)
     struct kl_gate_rpc *rpc = x->rpc;
     bool ending;
 
-    rpc->pause_ms = rpc->pause_ms == 0 ? PAUSE_MIN_MS : rpc->pause_ms * 2;
-    rpc->pause_ms = rpc->pause_ms > PAUSE_MAX_MS ? PAUSE_MAX_MS : rpc->pause_ms;
+    rpc->pause_ms = (unsigned)kl_backoff_after(PAUSE_MIN_MS, PAUSE_MAX_MS, rpc->pause_ms);
     rpc->again_us = kl_clock_mono_us(x->o->clock) + rpc->pause_ms * UINT64_C(1000);
     (void)pthread_mutex_lock(&gate->lock);
     /* A client that may have left gets only the first, quick retries. Otherwise its abandoned write

@@ -5,6 +5,7 @@
 #include "server/node/node_parts.h"
 
 #include "common/alloc.h"
+#include "common/os/os.h"
 #include "server/auth/login_throttle.h"
 #include "server/crypto/pkey/cache.h"
 #include "server/node/checks/self_check.h"
@@ -40,9 +41,7 @@ _Static_assert((int)KL_CONFIG_EMERGENCY_AFTER_PCT == (int)KL_EMERGENCY_AFTER_PCT
 
 void kl_node_sleep_ms(unsigned ms)
 {
-    struct timespec t = {ms / 1000, (long)(ms % 1000) * 1000000L};
-
-    (void)nanosleep(&t, NULL);
+    kl_os_sleep_us(ms * 1000ull);
 }
 
 /* ---- start-up ---- */

@@ -5,6 +5,7 @@
 #include "server/peers/peers_internal.h"
 
 #include "common/alloc.h"
+#include "common/backoff.h"
 #include "server/runtime/log.h"
 
 struct kl_peer_link *kl_peer_link_new(struct kl_peers *peers)
@@ -213,10 +214,8 @@ static void unlink_locked(struct kl_peer_link *link)
  * is subtracted, so that nodes that disconnected together do not redial together. */
 static void schedule_dial_locked(struct kl_peers *peers, struct kl_peer_lane *lane)
 {
-    uint64_t backoff = lane->backoff_ms * 2;
+    const uint64_t backoff = kl_backoff_after(KL_REDIAL_MIN_MS, KL_REDIAL_MAX_MS, lane->backoff_ms);
 
-    backoff = backoff < KL_REDIAL_MIN_MS ? KL_REDIAL_MIN_MS : backoff;
-    backoff = backoff > KL_REDIAL_MAX_MS ? KL_REDIAL_MAX_MS : backoff;
     lane->backoff_ms = backoff;
     peers->random ^= peers->random >> 12;
     peers->random ^= peers->random << 25;

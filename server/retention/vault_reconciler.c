@@ -2,6 +2,7 @@
 #include "server/retention/vault_reconciler.h"
 
 #include "common/alloc.h"
+#include "common/backoff.h"
 
 #include "rpc.pb-c.h"
 
@@ -13,7 +14,6 @@ enum {
     /* After this time, the request that reserved a vault name can no longer be retrying. */
     CLAIM_AGE_MS = KL_DEADLINE_MAX_MS + KL_CLOCK_SKEW_MS,
     DELAY_MAX_MS = 60000,
-    DOUBLINGS_MAX = 6,
 };
 
 enum step {
@@ -103,13 +103,8 @@ static void wake(const struct kl_vault_reconciler *f)
  * exponential backoff after a failure. */
 static void finish_item(struct kl_vault_reconciler *f, bool success)
 {
-    uint64_t delay = f->options.period_ms;
-
+    look_in(f, success ? 0 : kl_backoff(f->options.period_ms, DELAY_MAX_MS, f->failures));
     f->failures = success ? 0 : f->failures + 1;
-    for (unsigned i = 1; i < f->failures && i <= DOUBLINGS_MAX; i++) {
-        delay *= 2;
-    }
-    look_in(f, success ? 0 : delay < DELAY_MAX_MS ? delay : DELAY_MAX_MS);
     (void)pthread_mutex_lock(&f->lock);
     f->step = IDLE;
     if (success) {

@@ -46,7 +46,7 @@ BEGIN {
     ban("setjmp|longjmp|sigsetjmp|siglongjmp|signal|vfork", product, "^client/cli/",
         "not in this code base: sigaction, fork and exec, or a status")
     # The drain at the end of a node polls: it has nothing else to do.
-    ban("usleep|sleep|nanosleep", product, "^server/node/node\\.c$|^client/(cli|examples)/",
+    ban("usleep|sleep|nanosleep|kl_os_sleep_us", product, "^(server/node/node\\.c|common/os/os\\.[ch])$|^client/(cli|examples)/",
         "wait for a condition, not for time")
 }
 function ban(calls, where, home, advice) {

@@ -5,6 +5,7 @@
 #include "client/cli/agent/watch.h"
 #include "client/cli/util/util.h"
 #include "common/alloc.h"
+#include "common/backoff.h"
 #include "common/os/os.h"
 
 #include <errno.h>
@@ -79,12 +80,7 @@ static uint64_t spread(uint64_t ms)
 
 static uint64_t back_off_ms(unsigned failures)
 {
-    uint64_t ms = PAUSE_MIN_MS;
-
-    for (unsigned i = 0; i < failures && ms < PAUSE_MAX_MS; i++) {
-        ms *= 2;
-    }
-    return spread(ms < PAUSE_MAX_MS ? ms : PAUSE_MAX_MS);
+    return spread(kl_backoff(PAUSE_MIN_MS, PAUSE_MAX_MS, failures));
 }
 
 bool kl_cli_task_begin(struct kl_cli_task *task)

@@ -116,7 +116,7 @@ bool kl_cli_archiver_rest(const struct kl_cli_archiver *a, uint64_t us)
     const uint64_t until_us = kl_os_monotonic_us() + us;
 
     while (!atomic_load(&a->stopping) && kl_os_monotonic_us() < until_us) {
-        (void)nanosleep(&(struct timespec){0, TICK_US * 1000L}, NULL);
+        kl_os_sleep_us(TICK_US);
     }
     return !atomic_load(&a->stopping);
 }

@@ -32,11 +32,6 @@ struct run {
     uint64_t said_us;
 };
 
-static void tick(void)
-{
-    (void)nanosleep(&(struct timespec){0, TICK_US * 1000L}, NULL);
-}
-
 /* Returns the exit code if the failure ends the command, and otherwise KL_CLI_OK. */
 static int if_fatal(const struct run *r, int code)
 {
@@ -274,7 +269,7 @@ static int step(struct run *r, struct kl_cli *scratch)
             return KL_CLI_OK;
         }
     }
-    tick();
+    kl_os_sleep_us(TICK_US);
     return KL_CLI_OK;
 }
 
@@ -292,7 +287,8 @@ static bool stop(struct run *r)
     for (size_t i = 0; i < n; i++) {
         struct kl_cli_chain_state state = kl_cli_chain_state(r->a.chains[i]);
 
-        for (; !state.finished && !state.abandoned && kl_cli_monotonic_s() < give_up_s; tick()) {
+        while (!state.finished && !state.abandoned && kl_cli_monotonic_s() < give_up_s) {
+            kl_os_sleep_us(TICK_US);
             state = kl_cli_chain_state(r->a.chains[i]);
         }
         /* A chain that had ended earlier lacks the writes since then. */

@@ -411,7 +411,6 @@ static enum kluis_status ask_replace(struct watch *w, uint32_t timeout_ms)
 static int wait_until(struct watch *w)
 {
     struct kl_cli *cli = w->cli;
-    const struct timespec pause = {0, POLL_MS * 1000000L};
     uint64_t asked_ms = now_ms();
 
     for (;;) {
@@ -443,7 +442,7 @@ static int wait_until(struct watch *w)
         }
         kl_cli_say_out_of_reach(cli);
         say(w);
-        (void)nanosleep(&pause, NULL);
+        kl_os_sleep_us(POLL_MS * 1000ull);
         if (w->replacing && w->absent && now_ms() - asked_ms >= AGAIN_MS) {
             (void)ask_replace(w, AGAIN_MS); /* a failure shows up in the next poll */
             asked_ms = now_ms();
@@ -568,7 +567,6 @@ static int mention_audit_log(const struct watch *w, int code, const char *advice
  * node id is sent once more, so that the last error describes it. */
 int kl_cli_cluster_replace_node(struct kl_cli *cli)
 {
-    const struct timespec pause = {0, POLL_MS * 1000000L};
     struct watch w = {.cli = cli,
                       .goal = GOAL_IN,
                       .node_id = cli->args.number[KL_OPT_NODE_ID],
@@ -584,7 +582,7 @@ int kl_cli_cluster_replace_node(struct kl_cli *cli)
     while ((st = ask_replace(&w, 0)) == KLUIS_NOT_FOUND && now_ms() < until) {
         until = w.line[0] != '\0' || note_absent(&w) ? until : 0;
         say(&w);
-        (void)nanosleep(&pause, NULL);
+        kl_os_sleep_us(POLL_MS * 1000ull);
     }
     return mention_audit_log(&w, st == KLUIS_OK ? wait_for(&w) : kl_cli_failed(cli, st),
                              "unless you have copied them to the new data directory, keep the old "

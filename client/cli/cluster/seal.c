@@ -9,6 +9,7 @@
 #include "common/formats/recovery_file.h"
 #include "common/names.h"
 #include "common/os/datetime.h"
+#include "common/os/os.h"
 
 #include <errno.h>
 #include <string.h>
@@ -27,13 +28,6 @@ enum {
 #define REWRITTEN_BY                                                                               \
     "nodes with scheduled backups do that now; elsewhere run kluis backup run or kluis operator "  \
     "export-recovery"
-
-static void pause_a_moment(void)
-{
-    static const struct timespec poll = {.tv_nsec = POLL_MS * 1000000L};
-
-    (void)nanosleep(&poll, NULL);
-}
 
 /* Reads a small UTF-8 or UTF-16 text file and trims the surrounding white space. Refuses an empty
  * file. */
@@ -418,7 +412,7 @@ static int show_keys(struct kl_cli *cli, bool wait)
                                   s.best->rotation_waits);
         }
         kl_cli_progress_at(progress, "%s", rotation_text(cli, s.best));
-        pause_a_moment();
+        kl_os_sleep_us(POLL_MS * 1000ull);
         st = scan(cli, &s);
     }
     kl_cli_progress_end(progress);
@@ -822,7 +816,7 @@ static int show_vault_key(struct kl_cli *cli, bool wait)
         kl_cli_progress_at(progress, "%llu object keys rewrapped",
                            (unsigned long long)r->rewrapped);
         kl_pb_wipe_free(response, &kl_pb_allocator);
-        pause_a_moment();
+        kl_os_sleep_us(POLL_MS * 1000ull);
     }
     kl_cli_progress_end(progress);
     if (st != KLUIS_OK) {

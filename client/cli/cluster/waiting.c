@@ -67,12 +67,9 @@ void kl_cli_wait_end(struct kl_cli_wait *w)
 
 void kl_cli_wait_pause(struct kl_cli_wait *w)
 {
-    struct timespec pause = {0, 0};
-
     w->pause_ms =
         w->pause_ms + PAUSE_MIN_MS > PAUSE_MAX_MS ? PAUSE_MAX_MS : w->pause_ms + PAUSE_MIN_MS;
-    pause.tv_nsec = (long)w->pause_ms * 1000000L;
-    (void)nanosleep(&pause, NULL);
+    kl_os_sleep_us(w->pause_ms * 1000ull);
 }
 
 enum kluis_status kl_cli_wait_ask(struct kl_cli_wait *w, const struct kl_method *method,

@@ -1,5 +1,6 @@
 /* Sends requests to the source of a migration, and holds the helpers that both sources share. */
 #include "client/cli/migrate/migrate.h"
+#include "common/backoff.h"
 #include "common/os/os.h"
 
 #include <stdlib.h>
@@ -14,7 +15,7 @@ enum {
     RETRY_AFTER_MAX_S = 600,
     BACKOFF_FIRST_MS = 500,
     BACKOFF_MAX_MS = 16000,
-    NAP_NS = 50000000,
+    POLL_US = 50000,
 };
 
 /* ---------------------------------------------------------------- options */
@@ -97,17 +98,12 @@ static void pause_all(struct kl_migrate *run, uint64_t ms)
     }
 }
 
-static void sleep_briefly(void)
-{
-    (void)nanosleep(&(struct timespec){.tv_nsec = NAP_NS}, NULL);
-}
-
 bool kl_migrate_wait(struct kl_migrate *run, uint64_t ms)
 {
     const uint64_t until_us = kl_os_monotonic_us() + ms * 1000;
 
     while (!atomic_load(&run->finished) && kl_os_monotonic_us() < until_us) {
-        sleep_briefly();
+        kl_os_sleep_us(POLL_US);
     }
     return !atomic_load(&run->finished);
 }
@@ -228,7 +224,7 @@ bool kl_migrate_send(struct kl_migrate_worker *w, struct kl_fetch request)
 
         while (!atomic_load(&run->stop) &&
                kl_os_monotonic_us() < atomic_load(&run->pause_until_us)) {
-            sleep_briefly();
+            kl_os_sleep_us(POLL_US);
         }
         st = attempt(w, &request, why, sizeof why);
         if (st != KL_OK) {
@@ -252,7 +248,7 @@ bool kl_migrate_send(struct kl_migrate_worker *w, struct kl_fetch request)
             return w->http == 500 ? false : kl_migrate_stop(w);
         }
         pause_all(run, after_s != 0 ? (uint64_t)after_s * 1000 : backoff_ms);
-        backoff_ms = backoff_ms < BACKOFF_MAX_MS ? 2 * backoff_ms : backoff_ms;
+        backoff_ms = kl_backoff(backoff_ms, BACKOFF_MAX_MS, 1);
     }
 }
 

@@ -18,6 +18,7 @@
 #include "client/lib/access/renewal.h"
 
 #include "client/lib/access/files.h"
+#include "common/backoff.h"
 
 #include <stdio.h>
 #include <time.h>
@@ -148,9 +149,7 @@ static bool is_hopeless(const struct kl_login *l)
 /* Returns AGAIN_MS doubled n times, but at most max_ms, in microseconds. */
 static uint64_t doubled_us(unsigned n, uint64_t max_ms)
 {
-    const uint64_t ms = (uint64_t)AGAIN_MS << (n < 16 ? n : 16);
-
-    return (ms < max_ms ? ms : max_ms) * 1000;
+    return 1000 * kl_backoff(AGAIN_MS, max_ms, n);
 }
 
 /* Returns the delay after the nth refusal of a credential: 1, 4, 16 and then 64 s. */

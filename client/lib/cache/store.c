@@ -3,6 +3,7 @@
  * chunks in one mapping, so the memory is bounded, does not fragment and stays out of core dumps.
  */
 #include "client/lib/cache/parts.h"
+#include "common/backoff.h"
 #include "common/hash.h"
 
 #include <stdio.h>
@@ -13,7 +14,7 @@ enum {
     BYTES_PER_BUCKET = 1024,
     REFRESH_MIN_US = 100000, /* A tiny maximum age must not cause a stream of calls. */
     RETRY_MIN_US = 250000,
-    RETRY_DOUBLINGS = 5,
+    RETRY_MAX_US = 8000000,
     REST_US_PER_ENTRY = 10, /* This limits the share of the time that sweeps take. */
 };
 
@@ -300,7 +301,7 @@ void kl_cache_schedule_usual(struct kl_cache *cache, struct kl_cache_entry *e, u
 
 void kl_cache_schedule_retry(struct kl_cache *cache, struct kl_cache_entry *e)
 {
-    const uint64_t us = (uint64_t)RETRY_MIN_US << min_of(e->failures++, RETRY_DOUBLINGS);
+    const uint64_t us = kl_backoff(RETRY_MIN_US, RETRY_MAX_US, e->failures++);
 
     kl_cache_schedule(cache, e,
                       kl_client_now_us() + us - kl_client_random(cache->client) % (us / 4));

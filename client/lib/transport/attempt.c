@@ -6,6 +6,8 @@
  */
 #include "client/lib/client.h"
 
+#include "common/backoff.h"
+
 #include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -73,18 +75,11 @@ static void give_up(struct kluis_client *client, struct kl_call *call, struct kl
     kl_attempt_end(client, call, st, NULL, work);
 }
 
-/* Returns an exponential backoff with jitter, so clients that failed together do not retry
- * together. */
-static uint64_t backoff_us(struct kluis_client *client, unsigned pauses)
+uint64_t kl_client_backoff_us(struct kluis_client *client, unsigned doublings)
 {
-    uint64_t us = KL_CLIENT_BACKOFF_MIN_MS * 1000u;
+    const uint64_t us =
+        1000 * kl_backoff(KL_CLIENT_BACKOFF_MIN_MS, KL_CLIENT_BACKOFF_MAX_MS, doublings);
 
-    for (unsigned i = 0; i < pauses && us < KL_CLIENT_BACKOFF_MAX_MS * 1000u; i++) {
-        us *= 2;
-    }
-    if (us > KL_CLIENT_BACKOFF_MAX_MS * 1000u) {
-        us = KL_CLIENT_BACKOFF_MAX_MS * 1000u;
-    }
     return us / 2 + kl_client_random(client) % (us / 2);
 }
 
@@ -104,7 +99,7 @@ static void pause_until(struct kluis_client *client, struct kl_call *call, uint6
 static void pause_call(struct kluis_client *client, struct kl_call *call, uint64_t least_us,
                        struct kl_work *work)
 {
-    uint64_t us = backoff_us(client, call->pauses);
+    uint64_t us = kl_client_backoff_us(client, call->pauses);
 
     pause_until(client, call, kl_client_now_us() + (us > least_us ? us : least_us), work);
 }

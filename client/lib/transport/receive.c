@@ -195,20 +195,6 @@ static struct kl_call *any_call(struct kl_connection *connection, size_t *bucket
     return connection->queue.first;
 }
 
-/* Returns how long an endpoint is skipped after n consecutive connection failures. */
-static uint64_t block_us(struct kluis_client *client, unsigned n)
-{
-    uint64_t us = KL_CLIENT_BACKOFF_MIN_MS * 1000u;
-
-    for (unsigned i = 1; i < n && us < KL_CLIENT_BACKOFF_MAX_MS * 1000u; i++) {
-        us *= 2;
-    }
-    if (us > KL_CLIENT_BACKOFF_MAX_MS * 1000u) {
-        us = KL_CLIENT_BACKOFF_MAX_MS * 1000u;
-    }
-    return us / 2 + kl_client_random(client) % (us / 2);
-}
-
 /*
  * Updates the endpoint's failure state after its connection closed, and describes the cause in
  * `why`. Returns true if the address is a peer port, which demands a client certificate. With TLS
@@ -231,8 +217,9 @@ static bool judge(struct kl_connection *connection, enum kl_status status, const
         /* Another address of the name may have a good certificate. */
         e->hopeless = e->rejections != 0 && e->rejections >= connection->dial.choices;
         e->blocked_until_us =
-            kl_client_now_us() + (for_nodes ? KL_CLIENT_BACKOFF_MAX_MS * 1000u
-                                            : block_us(connection->client, e->failures));
+            kl_client_now_us() + (for_nodes
+                                      ? KL_CLIENT_BACKOFF_MAX_MS * 1000u
+                                      : kl_client_backoff_us(connection->client, e->failures - 1));
     }
     return for_nodes;
 }

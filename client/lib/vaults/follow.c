@@ -4,6 +4,7 @@
 #include "client/lib/client.h"
 #include "client/lib/dispatch.h"
 #include "client/lib/objects/objects.h"
+#include "common/backoff.h"
 #include "common/event_filter.h"
 
 #include <stdio.h>
@@ -144,9 +145,8 @@ static bool is_outage(enum kl_status st)
 /* Returns the pause after a failure, shortened at random so that clients do not call together. */
 static uint64_t back_off_us(struct kl_follower *f)
 {
-    const uint64_t max_us = (f->cut_off ? OUTAGE_PAUSE_MAX_MS : PAUSE_MAX_MS) * 1000ull;
-    const uint64_t doubled_us = PAUSE_MIN_MS * 1000ull << (f->failures < 8 ? f->failures : 8);
-    const uint64_t us = doubled_us < max_us ? doubled_us : max_us;
+    const uint64_t max_ms = f->cut_off ? OUTAGE_PAUSE_MAX_MS : PAUSE_MAX_MS;
+    const uint64_t us = 1000 * kl_backoff(PAUSE_MIN_MS, max_ms, f->failures);
 
     return us - kl_client_random(f->client) % (us / 4);
 }

@@ -2,6 +2,7 @@
 #include "server/node/tasks/backups/backups.h"
 
 #include "common/alloc.h"
+#include "common/backoff.h"
 #include "common/names.h"
 #include "server/auth/operator.h"
 #include "server/core/calendar.h"
@@ -611,7 +612,7 @@ static void refresh(struct kl_job *job)
                    reason);
         }
         r->retry_us = kl_clock_mono_us(b->options.clock) + r->pause_us;
-        r->pause_us = r->pause_us < AGAIN_MS * UINT64_C(500) ? 2 * r->pause_us : r->pause_us;
+        r->pause_us = kl_backoff(r->pause_us, AGAIN_MS * UINT64_C(1000), 1);
     }
     atomic_store(&r->busy, false);
 }
