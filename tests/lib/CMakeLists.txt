@@ -29,6 +29,10 @@ target_compile_definitions(faulty_token PRIVATE SOFTHSM_MODULE="${SOFTHSM_MODULE
 target_include_directories(faulty_token SYSTEM PRIVATE ${P11_KIT_INCLUDE_DIRS})
 target_link_libraries(faulty_token PRIVATE ${CMAKE_DL_LIBS})
 
+add_library(seeded_delays MODULE seeded_delays.c)
+kluis_flags(seeded_delays)
+target_link_libraries(seeded_delays PRIVATE ${CMAKE_DL_LIBS})
+
 kluis_library(kl_byok byok.c)
 target_link_libraries(kl_byok PUBLIC kl_test OpenSSL::Crypto)
 
