@@ -259,6 +259,7 @@ struct kl_call {
     Kluis__Log__AuditCopy *copy; /* For the command of a KL_STEP_WAIT (kl_plan.copy), or NULL. */
     char note[512];              /* A message that the dispatcher logs when the call ends. */
     bool alarming;               /* If true, `note` is logged as a warning. */
+    bool leaving;                /* The call holds the node's flag; see kl_call_begin_leaving(). */
     void *state;                 /* Data that the handler keeps between steps, in the arena. */
 };
 

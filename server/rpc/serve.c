@@ -168,8 +168,18 @@ static void reply(struct kl_call_runner *r, struct kl_work *w, enum kl_status st
     }
 }
 
+/* Lets the next drain or removal begin, if this call was one. */
+static void end_leaving(struct kl_work *w)
+{
+    if (w->call.leaving) {
+        w->call.leaving = false;
+        atomic_store(w->call.node->leaving, false);
+    }
+}
+
 void kl_work_free_plan(struct kl_work *w)
 {
+    end_leaving(w);
     kl_arena_rewind(&w->arena, w->prepared);
     w->call.response = NULL;
     w->call.issued = NULL;
@@ -211,6 +221,7 @@ static void finish(struct kl_call_runner *r, struct kl_work *w, enum kl_status s
      * call at once. */
     kl_fair_release(w, KL_HELD_CALLS, 1);
     kl_fair_release(w, KL_HELD_BYTES, w->size);
+    end_leaving(w);
     if (status == KL_OK && w->call.response == NULL && w->forward.hops.target == 0) {
         status = KL_INTERNAL; /* The handler reported success without setting a response. */
     }

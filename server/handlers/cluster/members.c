@@ -208,18 +208,14 @@ static enum kl_status check_known(struct kl_call *call, uint64_t node_id)
                                "the cluster has no node with this id, or the node was removed");
 }
 
-static void clear_leaving(void *leaving)
-{
-    atomic_store((atomic_bool *)leaving, false);
-}
-
 enum kl_status kl_call_begin_leaving(struct kl_call *call, const char *field)
 {
     if (atomic_exchange(call->node->leaving, true)) {
         return kl_call_field(call, KL_UNAVAILABLE, field,
                              "another drain or removal is being recorded");
     }
-    return kl_arena_defer(call->arena, clear_leaving, call->node->leaving);
+    call->leaving = true;
+    return KL_OK;
 }
 
 /* Checks that the nodes can be drained, or removed if permanently is set. */

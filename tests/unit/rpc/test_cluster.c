@@ -1,7 +1,7 @@
 /* Tests the Cluster, Health and Internal RPC services through the dispatcher. */
 #include "tests/unit/rpc/fixtures/fixture.h"
 
-#include <unistd.h>
+#include <semaphore.h>
 
 #define TEXT(s) ((char *)(uintptr_t)(s))
 
@@ -243,18 +243,40 @@ TEST(cluster, add_node)
     fix_free(f);
 }
 
-/* Checks a refused drain or removal, then waits until the node accepts the next one. A call clears
- * `leaving` only after its reply. */
-static void check_leave(struct fix *f, const char *method, const ProtobufCMessage *request,
-                        enum kl_status st, const char *field, const char *limit)
-{
-    enum { WAIT_MS = 30000 };
+struct at_reply {
+    const atomic_bool *leaving;
+    bool was_leaving;
+    sem_t replied;
+};
 
-    check_call(f, method, request, st, field, limit);
-    for (unsigned ms = 0; atomic_load(&f->nodes[0].leaving); ms++) {
-        CHECK(ms < WAIT_MS);
-        (void)usleep(1000);
-    }
+static void note_leaving(void *arg, uint32_t stream, struct kl_bytes reply)
+{
+    struct at_reply *seen = arg;
+
+    (void)stream;
+    (void)reply;
+    seen->was_leaving = atomic_load(seen->leaving);
+    (void)sem_post(&seen->replied);
+}
+
+/* A client that has its reply can drain or remove the next node at once. */
+TEST(cluster, a_removal_has_ended_when_it_is_answered)
+{
+    struct fix *f = fix_new(1);
+    Kluis__V1__ClusterRemoveNodeRequest remove = KLUIS__V1__CLUSTER_REMOVE_NODE_REQUEST__INIT;
+    struct at_reply seen = {.leaving = &f->nodes[0].leaving};
+    const struct kl_origin origin = {
+        .remote = "test", .stream = 1, .reply = note_leaving, .arg = &seen};
+    struct kl_buf packed;
+
+    remove.node_id = 2;
+    packed = fix_pack(
+        f, &(struct ask){.method = "/kluis.v1.Cluster/RemoveNode", .request = &remove.base});
+    CHECK(sem_init(&seen.replied, 0, 0) == 0);
+    kl_dispatch_calls(f->nodes[0].dispatch, &kl_rpc_front_end, &packed, &origin, 1);
+    CHECK(sem_wait(&seen.replied) == 0);
+    CHECK(!seen.was_leaving);
+    fix_free(f);
 }
 
 /* Nodes unknown to the metadata group are not marked. A node that is still needed is neither
@@ -268,26 +290,25 @@ TEST(cluster, marks)
     Kluis__V1__ClusterDrainRequest none = KLUIS__V1__CLUSTER_DRAIN_REQUEST__INIT;
 
     remove.node_id = promote.node_id = 9;
-    check_leave(f, "/kluis.v1.Cluster/RemoveNode", &remove.base, KL_NOT_FOUND, "node_id",
-                "no node");
+    check_call(f, "/kluis.v1.Cluster/RemoveNode", &remove.base, KL_NOT_FOUND, "node_id", "no node");
     check_call(f, "/kluis.v1.Cluster/PromoteNode", &promote.base, KL_NOT_FOUND, "node_id",
                "no node");
     remove.node_id = 2;
-    check_leave(f, "/kluis.v1.Cluster/RemoveNode", &remove.base, KL_QUORUM, "node_id",
-                "node 2 is needed");
+    check_call(f, "/kluis.v1.Cluster/RemoveNode", &remove.base, KL_QUORUM, "node_id",
+               "node 2 is needed");
     remove.node_id = 1; /* the metadata group has no record of it yet */
-    check_leave(f, "/kluis.v1.Cluster/RemoveNode", &remove.base, KL_UNAVAILABLE, "node_id",
-                "node 1 has not joined yet");
-    check_leave(f, "/kluis.v1.Cluster/Drain", &none.base, KL_INVALID_ARGUMENT, "node_id",
-                "a node or a region");
+    check_call(f, "/kluis.v1.Cluster/RemoveNode", &remove.base, KL_UNAVAILABLE, "node_id",
+               "node 1 has not joined yet");
+    check_call(f, "/kluis.v1.Cluster/Drain", &none.base, KL_INVALID_ARGUMENT, "node_id",
+               "a node or a region");
     drain.region = TEXT("south");
-    check_leave(f, "/kluis.v1.Cluster/Drain", &drain.base, KL_QUORUM, "region", "node 2");
+    check_call(f, "/kluis.v1.Cluster/Drain", &drain.base, KL_QUORUM, "region", "node 2");
     drain.node_id = 1;
-    check_leave(f, "/kluis.v1.Cluster/Drain", &drain.base, KL_INVALID_ARGUMENT, "node_id",
-                "a node or a region");
+    check_call(f, "/kluis.v1.Cluster/Drain", &drain.base, KL_INVALID_ARGUMENT, "node_id",
+               "a node or a region");
     drain.node_id = 0;
     drain.region = TEXT("nowhere");
-    check_leave(f, "/kluis.v1.Cluster/Drain", &drain.base, KL_NOT_FOUND, "region", "no nodes");
+    check_call(f, "/kluis.v1.Cluster/Drain", &drain.base, KL_NOT_FOUND, "region", "no nodes");
     fix_free(f);
 }
 
