@@ -84,10 +84,23 @@ struct kl_gate {
     bool ending;
 };
 
-/* ---- gate.c ---- */
+/* ---- route.c ---- */
+
+enum { KL_GATE_SEGMENTS_MAX = 24 };
+
+struct kl_gate_path {
+    const char *segments[KL_GATE_SEGMENTS_MAX]; /* The segments of the path, percent-decoded. */
+    size_t n;
+};
 
 /* Returns the route tables of a host. The list ends with NULL. */
 const struct kl_gate_route *const *kl_gate_tables(enum kl_front front);
+/* Sets x->route to the matching route or NULL. Returns false if the path is malformed. */
+bool kl_gate_find_route(struct kl_exchange *x, struct kl_gate_path *path);
+/* Answers a request without a route: 405 if other methods have one for its path, otherwise 404. */
+void kl_gate_refuse_route(struct kl_exchange *x, const struct kl_gate_path *path);
+/* Fills in x->query. Returns false if the query is malformed or has too many parameters. */
+bool kl_gate_read_query(struct kl_exchange *x);
 
 /* ---- json.c ---- */
 
