@@ -7,7 +7,7 @@ add_custom_command(OUTPUT portal_files.c DEPENDS embed.cmake ${portal} VERBATIM
 
 pkg_check_modules(JANSSON REQUIRED IMPORTED_TARGET jansson)
 kluis_library(kl_gateway
-  api_version.c forward.c gate.c if_match.c json.c json_plain.c odata.c portal.c portal_files.c response.c route.c
+  api_version.c forward.c gate.c if_match.c json.c odata.c portal.c portal_files.c response.c route.c
   arm/arm.c arm/cluster.c arm/deleted.c arm/deploy.c arm/deploy_execute.c arm/groups.c arm/objects.c arm/policies.c
   arm/conditions.c arm/firewall.c
   arm/provider.c arm/roles.c arm/subscriptions.c arm/template_names.c arm/vaults.c arm/written.c

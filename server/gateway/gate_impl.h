@@ -112,11 +112,6 @@ json_t *kl_gate_json(struct kl_bytes body, char *why, size_t why_len);
  * character of a string and formats numbers with printf. Returns false if they do not fit. */
 KL_MUST_USE bool kl_gate_json_write(json_t *json, struct kl_buf *out);
 
-/* ---- json_plain.c ---- */
-
-/* Returns the same object as jansson's parser, or NULL if the text needs that parser. */
-json_t *kl_gate_json_plain(struct kl_bytes text);
-
 /* ---- forward.c ---- */
 
 KL_MUST_USE enum kl_status kl_gate_again_start(struct kl_gate *gate);

@@ -91,10 +91,6 @@ json_t *kl_gate_json(struct kl_bytes body, char *why, size_t why_len)
         return NULL;
     }
     why[0] = '\0';
-    json = kl_gate_json_plain(text);
-    if (json != NULL) {
-        return json;
-    }
     json = json_loadb((const char *)text.ptr, text.len, JSON_REJECT_DUPLICATES, &error);
     if (json == NULL && (json_error_code(&error) == json_error_null_character ||
                          json_error_code(&error) == json_error_null_byte_in_key)) {
