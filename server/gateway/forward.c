@@ -9,6 +9,7 @@
 #include "common/backoff.h"
 #include "common/hash.h"
 #include "common/os/os.h"
+#include "server/rpc/token_check.h"
 #include "server/rpc/transport/envelope.h"
 #include "server/rpc/transport/wire.h"
 #include "server/runtime/pool.h"
@@ -79,12 +80,31 @@ static bool is_proof(const struct kl_gate_rpc *rpc, enum kl_status status)
            (rpc->route->permission != KL_PERMISSION_NONE || rpc->route->known);
 }
 
+static void finish_token_check(struct kl_exchange *x, enum kl_status status,
+                               const Kluis__V1__Reply *reply)
+{
+    void (*verified)(struct kl_exchange * x) = x->rpc->verified;
+
+    x->rpc->verified = NULL;
+    /* KL_OK comes from a node of release 0.19, which has served the check as a Whoami call. */
+    if (status != KL_OK && !kl_token_check_passed(status, kl_gate_field(reply))) {
+        kl_gate_failed(x, status, reply);
+        return;
+    }
+    kl_http_known(x->http);
+    verified(x);
+}
+
 static void finish(struct kl_exchange *x, enum kl_status status, struct kl_decoded_reply *decoded)
 {
     struct kl_gate_rpc *rpc = x->rpc;
 
     if (status == KL_TIMEOUT && rpc->refusal != NULL) {
         decoded = rpc->refusal; /* It says what the call has waited for. */
+    }
+    if (rpc->verified != NULL) {
+        finish_token_check(x, status, decoded == NULL ? NULL : decoded->reply);
+        return;
     }
     if (is_proof(rpc, status)) {
         kl_http_known(x->http);
@@ -114,7 +134,7 @@ static struct kl_decoded_reply *decode_reply(struct kl_exchange *x, struct kl_by
         return NULL;
     }
     *status = kl_status_from_name(decoded->reply->status);
-    if (*status == KL_OK) {
+    if (*status == KL_OK && x->rpc->verified == NULL) {
         *status = kl_wire_unpack_response(x->rpc->route->method->response,
                                           kl_pb_view(decoded->reply->payload), &x->arena,
                                           &decoded->response);
@@ -552,6 +572,8 @@ static void send_call(struct kl_exchange *x)
             rpc->only != 0 ? KLUIS__V1__CONSISTENCY__STALE : KLUIS__V1__CONSISTENCY__LINEARIZABLE,
         .decline_emergency = !rpc->accepts_emergency,
         .allow_follower = true,
+        .token_only = rpc->verified != NULL,
+        .token_digest = rpc->has_token_digest ? rpc->token_digest : NULL,
     };
     enum kl_status st = KL_TIMEOUT;
 
@@ -579,19 +601,46 @@ static void next_id(struct kl_gate_rpc *rpc, const EVP_MD *sha256)
     }
 }
 
-void kl_gate_ask(struct kl_exchange *x, const struct kl_method *method,
-                 const ProtobufCMessage *request, kl_gate_then then)
+/* Resets the state that the attempts of one call share. */
+static void begin_call(struct kl_gate_rpc *rpc, const struct kl_method *method)
 {
-    struct kl_gate_rpc *rpc = x->rpc;
-
     rpc->route = kl_route_of(method);
-    rpc->then = then;
     rpc->redirected = false;
     rpc->hops.count = rpc->pause_ms = 0;
     rpc->unknown = false;
     rpc->refusal = NULL;
     rpc->offered_by = rpc->searched = 0;
     rpc->accepts_emergency = false;
+}
+
+void kl_gate_check_token(struct kl_exchange *x, void (*verified)(struct kl_exchange *x))
+{
+    const struct kl_method *method =
+        x->route->rpc != NULL ? x->route->rpc : KL_RPC(Identity, Whoami);
+    struct kl_gate_rpc *rpc = x->rpc;
+    ProtobufCMessage *empty = kl_arena_alloc(&x->arena, method->request->sizeof_message);
+
+    /* The request id serves only the audit record of a refusal. */
+    if (empty == NULL ||
+        (kl_method_writes(method) &&
+         x->o->entropy->fill(x->o->entropy->ctx, rpc->request_id, KL_ID_LEN) != KL_OK)) {
+        kl_gate_failed(x, KL_NO_MEMORY, NULL);
+        return;
+    }
+    protobuf_c_message_init(method->request, empty);
+    begin_call(rpc, method);
+    rpc->request = empty;
+    rpc->verified = verified;
+    send_call(x);
+}
+
+void kl_gate_ask(struct kl_exchange *x, const struct kl_method *method,
+                 const ProtobufCMessage *request, kl_gate_then then)
+{
+    struct kl_gate_rpc *rpc = x->rpc;
+
+    begin_call(rpc, method);
+    rpc->then = then;
     rpc->request = x->arena.no_memory ? NULL : kl_arena_clone(&x->arena, request);
     if (kl_method_writes(rpc->route->method)) {
         next_id(rpc, x->gate->sha256);

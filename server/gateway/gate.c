@@ -1,6 +1,6 @@
 /*
- * Receives requests from the HTTP server, parses their host, path, query and body, and passes them
- * to the matching route. gate.h describes the gateway as a whole.
+ * Receives requests from the HTTP server, has their token verified, parses their body, and passes
+ * them to the matching route. gate.h describes the gateway as a whole.
  */
 #include "server/gateway/gate_impl.h"
 
@@ -12,6 +12,7 @@
 #include "server/gateway/portal.h"
 #include "server/http/fair_queue.h"
 #include "server/rpc/permission_check.h"
+#include "server/rpc/token_check.h"
 #include "server/runtime/log.h"
 
 #include <openssl/evp.h>
@@ -187,7 +188,7 @@ static bool read_json(struct kl_exchange *x)
     const char *type = kl_http_header(x->head, "Content-Type");
     char why[128];
 
-    if (x->route->form) {
+    if (x->route->open || x->route->form) {
         return true;
     }
     if (x->body->len == 0) {
@@ -297,8 +298,7 @@ static void refuse_job(struct kl_fair_job *job)
  * its size in memory and up to seconds. Large restores therefore use a small separate pool, where
  * they cannot delay logins and management requests.
  */
-static void serve_on_thread(struct kl_exchange *x, void (*serve)(struct kl_exchange *x),
-                            struct kl_caller caller)
+static void serve_on_thread(struct kl_exchange *x, void (*serve)(struct kl_exchange *x))
 {
     struct kl_gate *gate = x->gate;
     struct blocking *b = kl_arena_alloc(&x->arena, sizeof *b);
@@ -308,38 +308,16 @@ static void serve_on_thread(struct kl_exchange *x, void (*serve)(struct kl_excha
         return;
     }
     *b = (struct blocking){
-        .job = {.run = run, .refuse = refuse_job, .caller = caller}, .x = x, .serve = serve};
+        .job = {.run = run, .refuse = refuse_job, .caller = kl_http_caller(x->http)},
+        .x = x,
+        .serve = serve};
     x->rpc->on_thread = true;
     kl_fair_queue_add(x->body->len > KL_HTTP_VAULT_MAX ? gate->restore_queue : gate->queue,
                       &b->job);
 }
 
-static void identified(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply,
-                       const ProtobufCMessage *response)
-{
-    (void)reply; /* The route meets the same error, and reports it in its own way. */
-    (void)response;
-    serve_on_thread(x, x->route->serve,
-                    status == KL_OK ? kl_http_caller(x->http) : (struct kl_caller){0});
-}
-
-/* Runs a route that blocks. If it waits for a thread, its caller must be known. The connection
- * does not show the caller if it is new, or if a proxy uses it for several clients. */
-static void serve_blocking(struct kl_exchange *x)
-{
-    const Kluis__V1__WhoamiRequest r = KLUIS__V1__WHOAMI_REQUEST__INIT;
-    const struct kl_caller caller = kl_http_caller(x->http);
-
-    if ((caller.key == 0 || kl_http_header(x->head, "X-Forwarded-For") != NULL) &&
-        !x->route->open && kl_fair_queue_is_busy(x->gate->queue)) {
-        kl_gate_ask(x, KL_RPC(Identity, Whoami), &r.base, identified);
-    } else {
-        serve_on_thread(x, x->route->serve, caller);
-    }
-}
-
-/* Finds the route and reads the query. Returns false if the request was refused. */
-static bool read_target(struct kl_exchange *x)
+/* Finds the route. Returns false if the request was refused. */
+static bool read_route(struct kl_exchange *x)
 {
     struct kl_gate_path path;
     const bool well_formed = kl_gate_find_route(x, &path);
@@ -360,12 +338,18 @@ static bool read_target(struct kl_exchange *x)
         kl_gate_refuse_route(x, &path);
         return false;
     }
-    if (!kl_gate_read_query(x)) {
-        kl_gate_refuse(x, 400, "BadParameter", NULL,
-                       "The query string is malformed or has more than 32 parameters.");
-        return false;
-    }
     return true;
+}
+
+/* Reads the query. Returns false if the request was refused. */
+static bool read_query(struct kl_exchange *x)
+{
+    if (kl_gate_read_query(x)) {
+        return true;
+    }
+    kl_gate_refuse(x, 400, "BadParameter", NULL,
+                   "The query string is malformed or has more than 32 parameters.");
+    return false;
 }
 
 /* Refuses a write with a condition that its route would ignore, and then returns false. */
@@ -389,7 +373,7 @@ static bool check_conditions(struct kl_exchange *x)
 
 static void serve_route(struct kl_exchange *x)
 {
-    if (!read_target(x)) {
+    if (!read_query(x)) {
         return;
     }
     if (strcmp(x->route->method, "GET") != 0) {
@@ -401,10 +385,43 @@ static void serve_route(struct kl_exchange *x)
     if (x->arena.no_memory) {
         kl_gate_failed(x, KL_NO_MEMORY, NULL);
     } else if (x->route->blocks && !x->rpc->on_thread) {
-        serve_blocking(x);
+        serve_on_thread(x, x->route->serve);
     } else {
         x->route->serve(x);
     }
+}
+
+/* Serves a request whose route is open, or whose token has been verified. */
+static void serve_admitted(struct kl_exchange *x)
+{
+    if (x->body->len > AT_ONCE_MAX) {
+        serve_on_thread(x, serve_route);
+    } else {
+        serve_route(x);
+    }
+}
+
+/* Hashes the bearer token for the dispatcher, and returns true if that has recently accepted it. */
+static bool has_known_token(struct kl_exchange *x)
+{
+    struct kl_gate_rpc *rpc = x->rpc;
+    struct kl_bytes token;
+
+    rpc->has_token_digest =
+        kl_auth_bearer(kl_http_header(x->head, "Authorization"), &token) &&
+        EVP_Digest(token.ptr, token.len, rpc->token_digest, NULL, x->gate->sha256, NULL) == 1;
+    return rpc->has_token_digest &&
+           kl_dispatch_knows_token(x->o->dispatch, rpc->token_digest, rpc->audience);
+}
+
+/* Returns true if the request would wait for a thread in the name of the wrong caller. The
+ * connection does not show the caller if it is new, or if a proxy uses it for several clients. */
+static bool must_identify_caller(const struct kl_exchange *x)
+{
+    return x->route->blocks &&
+           (kl_http_caller(x->http).key == 0 ||
+            kl_http_header(x->head, "X-Forwarded-For") != NULL) &&
+           kl_fair_queue_is_busy(x->gate->queue);
 }
 
 /* Returns a new exchange, which an answer or kl_gate_end() frees; NULL if there is no memory. */
@@ -466,25 +483,20 @@ static void serve(void *arg, struct kl_http_exchange *http, const struct kl_http
     }
     if (strcmp(head->method, "OPTIONS") == 0 && kl_portal_is_origin(x)) {
         kl_portal_preflight(x);
-    } else if (body->len > AT_ONCE_MAX) {
-        serve_on_thread(x, serve_route, kl_http_caller(http));
+        return;
+    }
+    if (!read_route(x)) {
+        return;
+    }
+    /* This is the only way from a request to its query, its body and its route's function. */
+    if (x->route->open || (has_known_token(x) && !must_identify_caller(x))) {
+        serve_admitted(x);
     } else {
-        serve_route(x);
+        kl_gate_check_token(x, serve_admitted);
     }
 }
 
 /* ---- large bodies ---- */
-
-static void token_checked(struct kl_exchange *x, enum kl_status status,
-                          const Kluis__V1__Reply *reply, const ProtobufCMessage *response)
-{
-    (void)response;
-    if (status == KL_OK) {
-        kl_gate_answer(x, 100, "", NULL);
-    } else {
-        kl_gate_failed(x, status, reply);
-    }
-}
 
 static bool is_restore(const struct kl_gate_route *route)
 {
@@ -509,27 +521,32 @@ static void permission_checked(struct kl_exchange *x, enum kl_status status,
     }
 }
 
-/* Lets the HTTP server read a large body only if the request has a route and a valid token. A
- * restore also needs its permission. */
-static void admit(void *arg, struct kl_http_exchange *http, const struct kl_http_head *head)
+/* Admits the large body of a request whose token is valid. A restore also needs its permission. */
+static void admit_verified(struct kl_exchange *x)
 {
-    static const struct kl_method *const restores[] = {KL_OBJECT_RPCS(Restore)};
-    const Kluis__V1__WhoamiRequest r = KLUIS__V1__WHOAMI_REQUEST__INIT;
-    struct kl_exchange *x = begin(arg, http, head, NULL);
+    union kl_permission_check request;
 
-    if (x == NULL || !read_target(x)) {
+    if (!read_query(x)) {
         return;
     }
-    if (is_restore(x->route)) {
-        const struct kl_method *method = restores[restored_kind(x->route)];
-        union kl_permission_check request;
+    if (!is_restore(x->route)) {
+        kl_gate_answer(x, 100, "", NULL);
+        return;
+    }
+    /* The request id matters only for the audit record of a refusal. */
+    (void)!x->o->entropy->fill(x->o->entropy->ctx, x->rpc->seed, KL_ID_LEN);
+    kl_permission_check_init(&request, x->route->rpc, x->vault);
+    kl_gate_ask(x, x->route->rpc, &request.base, permission_checked);
+}
 
-        /* The request id matters only for the audit record of a refusal. */
-        (void)!x->o->entropy->fill(x->o->entropy->ctx, x->rpc->seed, KL_ID_LEN);
-        kl_permission_check_init(&request, method, x->vault);
-        kl_gate_ask(x, method, &request.base, permission_checked);
-    } else {
-        kl_gate_ask(x, KL_RPC(Identity, Whoami), &r.base, token_checked);
+/* Decides whether the HTTP server may read a large body. Even a known token is checked, because
+ * that charges the connection's memory to the caller. */
+static void admit(void *arg, struct kl_http_exchange *http, const struct kl_http_head *head)
+{
+    struct kl_exchange *x = begin(arg, http, head, NULL);
+
+    if (x != NULL && read_route(x)) {
+        kl_gate_check_token(x, admit_verified);
     }
 }
 

@@ -12,9 +12,10 @@
  * Each host may have aliases (common/host_names.h). The URLs in the answer to a request for an alias
  * use aliases too.
  *
- * An exchange is one request and its response. gate.c creates the exchange and finds its route. The
- * route's function builds the RPC request, forward.c sends it, and response.c writes the response
- * and frees the exchange.
+ * An exchange is one request and its response. gate.c creates the exchange and finds its route.
+ * Unless the route is open, it has the dispatcher verify the token before it parses the body or
+ * runs the route's function. That function builds the RPC request, forward.c sends it, and
+ * response.c writes the response and frees the exchange.
  */
 #ifndef KL_GATE_H
 #define KL_GATE_H
@@ -176,8 +177,11 @@ struct kl_gate_route {
      * Optional segments, marked with "?", must come last. */
     const char *path;
     void (*serve)(struct kl_exchange *x);
+    /* The method that the route calls first. The audit log records a request with a bad token as a
+     * refused call of it. NULL means Identity/Whoami, which also suits a route that calls none. */
+    const struct kl_method *rpc;
     bool blocks; /* The route runs on a pool thread, so it may block. */
-    bool open;   /* The route needs no bearer token. */
+    bool open;   /* The route needs no bearer token. Its body is not parsed as JSON. */
     bool form;   /* The gateway does not parse the body as JSON; the route reads `body` itself. */
     /* The route obeys If-Match, and If-None-Match. The gateway refuses them for other writes. */
     bool if_match, if_none_match;

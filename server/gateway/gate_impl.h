@@ -26,6 +26,8 @@ struct kl_gate_rpc {
     bool on_thread; /* The exchange runs on a pool thread, where it may block. */
     char audience[KL_AUDIENCE_MAX];
     char remote[64];
+    uint8_t token_digest[KL_TOKEN_DIGEST_LEN];
+    bool has_token_digest;
     uint8_t seed[32]; /* Seed from which the request ids of writes are derived. */
     uint32_t writes;  /* Counter that is hashed with `seed` to give the next request id. */
 
@@ -33,6 +35,8 @@ struct kl_gate_rpc {
     const ProtobufCMessage *request; /* A copy of the request, for retries. */
     uint8_t request_id[KL_ID_LEN];
     kl_gate_then then;
+    /* Not NULL if the call is a token check. It continues the exchange if the token is valid. */
+    void (*verified)(struct kl_exchange *x);
     struct kl_hops hops; /* Its target is the node that was called last. */
     uint64_t to;         /* The node to call next, or 0 for this node. */
     uint64_t only;       /* If not 0, the call goes only to this node and is not retried. */
@@ -113,6 +117,10 @@ json_t *kl_gate_json(struct kl_bytes body, char *why, size_t why_len);
 KL_MUST_USE bool kl_gate_json_write(json_t *json, struct kl_buf *out);
 
 /* ---- forward.c ---- */
+
+/* Has a dispatcher verify the request's token, and then calls `verified` under the rules of
+ * kl_gate_then. Otherwise it answers the request. See server/rpc/token_check.h. */
+void kl_gate_check_token(struct kl_exchange *x, void (*verified)(struct kl_exchange *x));
 
 KL_MUST_USE enum kl_status kl_gate_again_start(struct kl_gate *gate);
 void kl_gate_again_stop(struct kl_gate *gate);

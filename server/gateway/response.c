@@ -27,6 +27,7 @@ void kl_gate_end(struct kl_exchange *x)
     kl_arena_done(&x->arena);
     (void)sem_destroy(&a->replied);
     kl_wipe(a->seed, sizeof a->seed);
+    kl_wipe(a->token_digest, sizeof a->token_digest);
     kl_gate_release(x);
 }
 

@@ -119,8 +119,9 @@ static bool is_backup(struct kl_work *w, struct kl_bytes token)
 static enum kl_status find_principal(struct kl_work *w, struct kl_bytes token)
 {
     const struct kl_auth *auth = w->auth == NULL ? NULL : w->auth->auth;
-    uint8_t digest[32];
-    enum kl_status st = kl_auth_digest(auth, token, digest);
+    uint8_t computed[KL_TOKEN_DIGEST_LEN];
+    const uint8_t *digest = w->head.token_digest != NULL ? w->head.token_digest : computed;
+    enum kl_status st = digest == computed ? kl_auth_digest(auth, token, computed) : KL_OK;
 
     if (st == KL_OK) {
         st = auth == NULL ? KL_UNAUTHENTICATED : kl_auth_find(auth, digest, &w->call.principal);
@@ -128,7 +129,7 @@ static enum kl_status find_principal(struct kl_work *w, struct kl_bytes token)
     if (st == KL_UNAUTHENTICATED && w->d->o.authority != NULL && kl_jwt_is(token)) {
         st = check_token(w, token, digest);
     }
-    kl_wipe(digest, sizeof digest);
+    kl_wipe(computed, sizeof computed);
     return st;
 }
 
@@ -137,9 +138,10 @@ enum kl_status kl_authenticate(struct kl_work *w)
     const char *authorization = w->head.authorization;
     const struct kl_route *route = w->call.route;
     struct kl_bytes token;
+    enum kl_status st;
 
-    if ((route->permission == KL_PERMISSION_NONE && !route->known) ||
-        route->permission == KL_PERMISSION_NODE) {
+    if (!w->head.token_only && ((route->permission == KL_PERMISSION_NONE && !route->known) ||
+                                route->permission == KL_PERMISSION_NODE)) {
         /* The route is open to all, or the node's certificate authenticates the call. */
         return KL_OK;
     }
@@ -150,7 +152,11 @@ enum kl_status kl_authenticate(struct kl_work *w)
         !kl_auth_bearer(authorization, &token)) {
         return KL_UNAUTHENTICATED;
     }
-    return is_operator(w, token) || is_backup(w, token) ? KL_OK : find_principal(w, token);
+    st = is_operator(w, token) || is_backup(w, token) ? KL_OK : find_principal(w, token);
+    if (w->head.token_digest != NULL) {
+        kl_known_tokens_note(w, st == KL_OK);
+    }
+    return st;
 }
 
 /* ---- first check: the permission at any scope ---- */
@@ -223,6 +229,10 @@ static bool might_filter(const struct kl_call *call)
 
 enum kl_status kl_authorise(struct kl_work *w)
 {
+    if (w->head.token_only) {
+        return kl_call_field(&w->call, KL_TOKEN_CHECK_PASSED, KL_TOKEN_CHECK_FIELD,
+                             "the token is valid");
+    }
     return kl_route_is_events(w->call.route) && might_filter(&w->call) ? KL_OK
                                                                        : might_call_route(w);
 }

@@ -17,6 +17,7 @@
 #include "server/rpc/emergency.h"
 #include "server/rpc/fair.h"
 #include "server/rpc/leader.h"
+#include "server/rpc/token_check.h"
 #include "server/rpc/wheel.h"
 
 #include <stdalign.h>
@@ -328,6 +329,7 @@ struct kl_dispatch {
     /* One for each entry of routes[], plus one for calls without a route. */
     struct kl_tally *tallies;
     struct kl_fair_shares shares;
+    struct kl_known_tokens known_tokens;
 };
 
 static inline uint64_t kl_now_us(const struct kl_dispatch *d)
@@ -355,11 +357,16 @@ static inline uint64_t kl_time_ms(const struct kl_dispatch *d)
     return clock->wall_ms(clock->ctx);
 }
 
-/* Returns the time by which tokens are judged, or 0 if it is not known yet. */
+/* Returns the time by which this node judges tokens, or 0 if it is not known yet. */
+static inline uint64_t kl_own_login_time_ms(const struct kl_dispatch *d)
+{
+    return d->o.login == NULL ? kl_time_ms(d) : kl_clock_wall_ms(d->o.login);
+}
+
+/* Returns that time for a call, or the later time that another node has shown to the call. */
 static inline uint64_t kl_login_time_ms(const struct kl_work *w)
 {
-    const struct kl_dispatch *d = w->d;
-    const uint64_t own_ms = d->o.login == NULL ? kl_time_ms(d) : kl_clock_wall_ms(d->o.login);
+    const uint64_t own_ms = kl_own_login_time_ms(w->d);
 
     return own_ms > w->proven_ms ? own_ms : w->proven_ms;
 }
@@ -481,7 +488,7 @@ KL_MUST_USE enum kl_status kl_record_call(struct kl_call_runner *r, struct kl_wo
  * call.who for an access token from a login. */
 KL_MUST_USE enum kl_status kl_authenticate(struct kl_work *w);
 /* Checks, before the request is decoded, that the caller could have the route's permission at some
- * scope. */
+ * scope. A token check ends here, with KL_TOKEN_CHECK_PASSED. */
 KL_MUST_USE enum kl_status kl_authorise(struct kl_work *w);
 /* Completes that check after decoding, for a call whose permissions depend on its request. */
 KL_MUST_USE enum kl_status kl_authorise_request(struct kl_work *w);

@@ -437,7 +437,9 @@ void kl_dispatch_answer(struct kl_dispatch *d, const struct kl_front_end *front,
             kl_buf_clear(answer->scratch);
         }
     }
-    atomic_fetch_add(&d->errors, 1);
+    if (!kl_token_check_passed(answer->status, answer->field)) {
+        atomic_fetch_add(&d->errors, 1);
+    }
     st = front->answer(origin, answer);
     assert(st == KL_OK); /* Packing an error cannot fail. */
 }
@@ -684,6 +686,7 @@ static void destroy(struct kl_dispatch *d)
     (void)pthread_cond_destroy(&d->changed);
     (void)pthread_mutex_destroy(&d->lock);
     (void)pthread_mutex_destroy(&d->limited.lock);
+    (void)pthread_mutex_destroy(&d->known_tokens.lock);
     kl_free(d);
 }
 
@@ -723,6 +726,7 @@ enum kl_status kl_dispatch_new(const struct kl_dispatch_options *options, struct
     d->region = region_of(options->node);
     (void)pthread_mutex_init(&d->lock, NULL);
     (void)pthread_mutex_init(&d->limited.lock, NULL);
+    (void)pthread_mutex_init(&d->known_tokens.lock, NULL);
     (void)pthread_cond_init(&d->changed, NULL);
     kl_vault_cache_init(&d->cache);
     kl_wheel_init(&d->wheel, kl_now_us(d));

@@ -107,6 +107,8 @@ struct kl_origin {
     void (*succeeded)(void *arg, const struct kl_answer *answer);
 };
 
+enum { KL_TOKEN_DIGEST_LEN = 32 };
+
 /* The header fields of a call, which is everything except its request message. They stay valid
  * until the call ends. */
 struct kl_call_head {
@@ -128,6 +130,10 @@ struct kl_call_head {
     struct kl_bytes payload;
     bool decline_emergency; /* The caller wants an offer instead of an emergency read. */
     bool allow_follower;    /* A follower may serve the call; see follower.c. */
+    bool token_only;        /* The call only checks its token; see token_check.h. */
+    /* The SHA-256 digest of the bearer token, or NULL. Only the gateway of this node sets it, with
+     * `audience`, so that the token is hashed once. The dispatcher then remembers a valid token. */
+    const uint8_t *token_digest;
 };
 
 /* The answer to a call. All pointers are borrowed while the answer is being sent. Errors from

@@ -105,6 +105,10 @@ enum kl_status kl_dispatch_message(struct kl_dispatch *d, const struct kl_origin
     w->head.remote = copy_optional(w, head->remote);
     w->head.audience = copy_optional(w, head->audience);
     w->head.request_id = kl_pb_view(kl_arena_bytes(&w->arena, head->request_id));
+    if (head->token_digest != NULL) {
+        w->head.token_digest =
+            kl_arena_bytes(&w->arena, kl_bytes_of(head->token_digest, KL_TOKEN_DIGEST_LEN)).data;
+    }
     copy = kl_arena_clone(&w->arena, request);
     memcpy(w->front_state, &copy, sizeof copy);
     kl_fair_init(w, kl_bytes_str(head->authorization == NULL ? "" : head->authorization),

@@ -530,7 +530,7 @@ enum kl_status kl_record_call(struct kl_call_runner *r, struct kl_work *w, enum 
 {
     bool long_term;
 
-    if (!is_recorded(w)) {
+    if (!is_recorded(w) || kl_token_check_passed(status, w->call.field)) {
         return status;
     }
     long_term = kl_method_has(w->call.route->method, KL_METHOD_LONG_TERM);

@@ -78,7 +78,8 @@ void kl_work_tally(struct kl_work *w, enum kl_status answered)
     /* Entering the phase again adds the time spent on the reply. */
     kl_work_enter(w, KL_PHASE_REPLY);
     total_us = w->entered_us - w->arrived_us - w->spent_us[KL_PHASE_EVENTS];
-    if (!w->answered) { /* The sweeper has already counted a call that timed out. */
+    /* The sweeper has already counted a call that timed out. */
+    if (!w->answered && !kl_token_check_passed(answered, w->call.field)) {
         kl_tally_add(w->d, w->call.route, answered, total_us);
     }
     if (slow_us != 0 && total_us >= slow_us) {

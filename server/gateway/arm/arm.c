@@ -299,84 +299,93 @@ void kl_arm_nothing(struct kl_exchange *x)
 #define VAULT GROUP KV "/vaults/{vault}"
 #define AUTH  "/providers/Microsoft.Authorization"
 
-#define ROUTE(verb, place, function)                                                               \
+#define ROUTE(verb, place, function, first)                                                        \
     {                                                                                              \
-        .method = (verb), .path = (place), .serve = (function), .blocks = true                     \
+        .method = (verb), .path = (place), .serve = (function), .rpc = (first), .blocks = true     \
     }
-#define CONDITIONAL(verb, place, function)                                                         \
+#define CONDITIONAL(verb, place, function, first)                                                  \
     {                                                                                              \
-        .method = (verb), .path = (place), .serve = (function), .blocks = true, .if_match = true,  \
-        .if_none_match = true                                                                      \
+        .method = (verb), .path = (place), .serve = (function), .rpc = (first), .blocks = true,    \
+        .if_match = true, .if_none_match = true                                                    \
     }
 
 /* Defines the role routes for one scope. The scope is the part of the path before the provider;
  * some clients start it with two slashes. */
 #define AT_SCOPE(scope)                                                                            \
-    ROUTE("GET", scope AUTH "/roleAssignments/{id?}", kl_arm_assignments_get),                     \
-        ROUTE("PUT", scope AUTH "/roleAssignments/{id}", kl_arm_assignment_put),                   \
-        ROUTE("DELETE", scope AUTH "/roleAssignments/{id}", kl_arm_assignment_delete),             \
-        ROUTE("GET", scope AUTH "/roleDefinitions/{id?}", kl_arm_roles_get),                       \
-        ROUTE("PUT", scope AUTH "/roleDefinitions/{id}", kl_arm_role_put),                         \
-        ROUTE("DELETE", scope AUTH "/roleDefinitions/{id}", kl_arm_role_delete)
+    ROUTE("GET", scope AUTH "/roleAssignments/{id?}", kl_arm_assignments_get,                      \
+          KL_RPC(Roles, ListAssignments)),                                                         \
+        ROUTE("PUT", scope AUTH "/roleAssignments/{id}", kl_arm_assignment_put,                    \
+              KL_RPC(Roles, Assign)),                                                              \
+        ROUTE("DELETE", scope AUTH "/roleAssignments/{id}", kl_arm_assignment_delete,              \
+              KL_RPC(Roles, Unassign)),                                                            \
+        ROUTE("GET", scope AUTH "/roleDefinitions/{id?}", kl_arm_roles_get,                        \
+              KL_RPC(Roles, ListDefinitions)),                                                     \
+        ROUTE("PUT", scope AUTH "/roleDefinitions/{id}", kl_arm_role_put,                          \
+              KL_RPC(Roles, ListDefinitions)),                                                     \
+        ROUTE("DELETE", scope AUTH "/roleDefinitions/{id}", kl_arm_role_delete,                    \
+              KL_RPC(Roles, ListDefinitions))
 #define AT_SCOPES(before)                                                                          \
     AT_SCOPE(before ""), AT_SCOPE(before SUB), AT_SCOPE(before GROUP), AT_SCOPE(before VAULT),     \
         AT_SCOPE(before VAULT "/{kind}/{name}")
 
 const struct kl_gate_route kl_arm_routes[] = {
     {.method = "GET", .path = "/metadata/endpoints", .serve = kl_arm_metadata, .open = true},
-    ROUTE("GET", "/tenants", kl_arm_tenant_list),
-    ROUTE("GET", "/subscriptions", kl_arm_subscription_list),
-    ROUTE("GET", SUB, kl_arm_subscription_get),
-    ROUTE("GET", SUB "/locations", kl_arm_location_list),
-    ROUTE("GET", SUB "/resources", kl_arm_resource_list),
+    ROUTE("GET", "/tenants", kl_arm_tenant_list, NULL),
+    ROUTE("GET", "/subscriptions", kl_arm_subscription_list, NULL),
+    ROUTE("GET", SUB, kl_arm_subscription_get, NULL),
+    ROUTE("GET", SUB "/locations", kl_arm_location_list, NULL),
+    ROUTE("GET", SUB "/resources", kl_arm_resource_list, KL_RPC(Vaults, List)),
 
-    ROUTE("GET", SUB "/resourceGroups", kl_arm_group_list),
-    ROUTE("GET", GROUP, kl_arm_group_get),
-    ROUTE("HEAD", GROUP, kl_arm_group_get),
-    ROUTE("PUT", GROUP, kl_arm_group_put),
-    ROUTE("PATCH", GROUP, kl_arm_group_patch),
-    ROUTE("DELETE", GROUP, kl_arm_group_delete),
-    ROUTE("GET", GROUP "/resources", kl_arm_resource_list),
+    ROUTE("GET", SUB "/resourceGroups", kl_arm_group_list, KL_RPC(Subscriptions, ListGroups)),
+    ROUTE("GET", GROUP, kl_arm_group_get, KL_RPC(Subscriptions, ListGroups)),
+    ROUTE("HEAD", GROUP, kl_arm_group_get, KL_RPC(Subscriptions, ListGroups)),
+    ROUTE("PUT", GROUP, kl_arm_group_put, KL_RPC(Subscriptions, ListGroups)),
+    ROUTE("PATCH", GROUP, kl_arm_group_patch, KL_RPC(Subscriptions, ListGroups)),
+    ROUTE("DELETE", GROUP, kl_arm_group_delete, KL_RPC(Vaults, List)),
+    ROUTE("GET", GROUP "/resources", kl_arm_resource_list, KL_RPC(Vaults, List)),
 
-    ROUTE("GET", "/providers", kl_arm_provider_list),
-    ROUTE("GET", SUB "/providers", kl_arm_provider_list),
-    ROUTE("GET", SUB "/providers/{namespace}", kl_arm_provider_get),
-    ROUTE("POST", SUB "/providers/{namespace}/register", kl_arm_provider_get),
-    ROUTE("GET", KV "/operations", kl_arm_operation_list),
+    ROUTE("GET", "/providers", kl_arm_provider_list, NULL),
+    ROUTE("GET", SUB "/providers", kl_arm_provider_list, NULL),
+    ROUTE("GET", SUB "/providers/{namespace}", kl_arm_provider_get, NULL),
+    ROUTE("POST", SUB "/providers/{namespace}/register", kl_arm_provider_get, NULL),
+    ROUTE("GET", KV "/operations", kl_arm_operation_list, NULL),
 
-    ROUTE("GET", VAULT, kl_arm_vault_get),
-    CONDITIONAL("PUT", VAULT, kl_arm_vault_put),
-    CONDITIONAL("PATCH", VAULT, kl_arm_vault_patch),
-    CONDITIONAL("DELETE", VAULT, kl_arm_vault_delete),
-    CONDITIONAL("PUT", VAULT "/accessPolicies/{operation}", kl_arm_policies_put),
-    ROUTE("GET", GROUP KV "/vaults", kl_arm_vault_list),
-    ROUTE("GET", SUB KV "/vaults", kl_arm_vault_list),
-    ROUTE("POST", SUB KV "/checkNameAvailability", kl_arm_name_check),
-    ROUTE("POST", SUB KV "/checkMhsmNameAvailability", kl_arm_name_check),
-    ROUTE("GET", SUB KV "/deletedVaults", kl_arm_deleted_list),
-    ROUTE("GET", SUB KV "/locations/{location}/deletedVaults/{vault}", kl_arm_deleted_get),
-    ROUTE("POST", SUB KV "/locations/{location}/deletedVaults/{vault}/purge", kl_arm_deleted_purge),
-    ROUTE("GET", SUB KV "/locations/{location}/operationResults/{id}", kl_arm_deleted_purged),
+    ROUTE("GET", VAULT, kl_arm_vault_get, KL_RPC(Vaults, Get)),
+    CONDITIONAL("PUT", VAULT, kl_arm_vault_put, KL_RPC(Vaults, Get)),
+    CONDITIONAL("PATCH", VAULT, kl_arm_vault_patch, KL_RPC(Vaults, Get)),
+    CONDITIONAL("DELETE", VAULT, kl_arm_vault_delete, KL_RPC(Vaults, Get)),
+    CONDITIONAL("PUT", VAULT "/accessPolicies/{operation}", kl_arm_policies_put,
+                KL_RPC(Vaults, Get)),
+    ROUTE("GET", GROUP KV "/vaults", kl_arm_vault_list, KL_RPC(Vaults, List)),
+    ROUTE("GET", SUB KV "/vaults", kl_arm_vault_list, KL_RPC(Vaults, List)),
+    ROUTE("POST", SUB KV "/checkNameAvailability", kl_arm_name_check, NULL),
+    ROUTE("POST", SUB KV "/checkMhsmNameAvailability", kl_arm_name_check, NULL),
+    ROUTE("GET", SUB KV "/deletedVaults", kl_arm_deleted_list, KL_RPC(Vaults, ListDeleted)),
+    ROUTE("GET", SUB KV "/locations/{location}/deletedVaults/{vault}", kl_arm_deleted_get,
+          KL_RPC(Vaults, GetDeleted)),
+    ROUTE("POST", SUB KV "/locations/{location}/deletedVaults/{vault}/purge", kl_arm_deleted_purge,
+          KL_RPC(Vaults, GetDeleted)),
+    ROUTE("GET", SUB KV "/locations/{location}/operationResults/{id}", kl_arm_deleted_purged, NULL),
 
-    ROUTE("GET", VAULT "/secrets", kl_arm_secret_list),
-    ROUTE("GET", VAULT "/secrets/{name}", kl_arm_secret_get),
-    ROUTE("PUT", VAULT "/secrets/{name}", kl_arm_secret_put),
-    ROUTE("PATCH", VAULT "/secrets/{name}", kl_arm_secret_patch),
-    ROUTE("GET", VAULT "/keys", kl_arm_key_list),
-    ROUTE("GET", VAULT "/keys/{name}", kl_arm_key_get),
-    ROUTE("PUT", VAULT "/keys/{name}", kl_arm_key_put),
-    ROUTE("GET", VAULT "/keys/{name}/versions", kl_arm_key_versions),
-    ROUTE("GET", VAULT "/keys/{name}/versions/{version}", kl_arm_key_get),
+    ROUTE("GET", VAULT "/secrets", kl_arm_secret_list, KL_RPC(Vaults, Get)),
+    ROUTE("GET", VAULT "/secrets/{name}", kl_arm_secret_get, KL_RPC(Vaults, Get)),
+    ROUTE("PUT", VAULT "/secrets/{name}", kl_arm_secret_put, KL_RPC(Vaults, Get)),
+    ROUTE("PATCH", VAULT "/secrets/{name}", kl_arm_secret_patch, KL_RPC(Vaults, Get)),
+    ROUTE("GET", VAULT "/keys", kl_arm_key_list, KL_RPC(Vaults, Get)),
+    ROUTE("GET", VAULT "/keys/{name}", kl_arm_key_get, KL_RPC(Vaults, Get)),
+    ROUTE("PUT", VAULT "/keys/{name}", kl_arm_key_put, KL_RPC(Vaults, Get)),
+    ROUTE("GET", VAULT "/keys/{name}/versions", kl_arm_key_versions, KL_RPC(Vaults, Get)),
+    ROUTE("GET", VAULT "/keys/{name}/versions/{version}", kl_arm_key_get, KL_RPC(Vaults, Get)),
 
-    ROUTE("GET", VAULT "/placement", kl_arm_vault_placement),
-    ROUTE("GET", "/providers/Kluis.Cluster/status", kl_arm_cluster_status),
-    ROUTE("GET", "/providers/Kluis.Cluster/checks", kl_arm_cluster_checks),
+    ROUTE("GET", VAULT "/placement", kl_arm_vault_placement, KL_RPC(Vaults, Get)),
+    ROUTE("GET", "/providers/Kluis.Cluster/status", kl_arm_cluster_status, KL_RPC(Cluster, Status)),
+    ROUTE("GET", "/providers/Kluis.Cluster/checks", kl_arm_cluster_checks, KL_RPC(Cluster, Check)),
 
-    ROUTE("GET", SUB KV "/managedHSMs", kl_arm_nothing),
-    ROUTE("GET", GROUP KV "/managedHSMs", kl_arm_nothing),
-    ROUTE("GET", SUB KV "/deletedManagedHSMs", kl_arm_nothing),
-    ROUTE("GET", VAULT "/privateEndpointConnections", kl_arm_nothing),
-    ROUTE("GET", VAULT "/privateLinkResources", kl_arm_nothing),
+    ROUTE("GET", SUB KV "/managedHSMs", kl_arm_nothing, NULL),
+    ROUTE("GET", GROUP KV "/managedHSMs", kl_arm_nothing, NULL),
+    ROUTE("GET", SUB KV "/deletedManagedHSMs", kl_arm_nothing, NULL),
+    ROUTE("GET", VAULT "/privateEndpointConnections", kl_arm_nothing, NULL),
+    ROUTE("GET", VAULT "/privateLinkResources", kl_arm_nothing, NULL),
 
     AT_SCOPES(""),
     AT_SCOPES("/"),

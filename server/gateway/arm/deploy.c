@@ -516,7 +516,6 @@ static void serve(struct kl_exchange *x)
     struct kl_gate *gate = x->gate;
     struct deployment p = {.x = x, .began_us = kl_clock_mono_us(x->o->clock)};
     const bool creates = strcmp(x->head->method, "PUT") == 0;
-    /* Authenticate before parsing the body or taking a concurrency slot. */
     const Kluis__V1__WhoamiResponse *who = kl_arm_who(x);
     struct kl_deployer me = {.next = NULL};
 

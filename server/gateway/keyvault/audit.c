@@ -415,6 +415,10 @@ static void list(struct kl_exchange *x)
 }
 
 const struct kl_gate_route kl_audit_routes[] = {
-    {.method = "GET", .path = "/auditrecords", .serve = list, .blocks = true},
+    {.method = "GET",
+     .path = "/auditrecords",
+     .serve = list,
+     .rpc = KL_RPC(Audit, List),
+     .blocks = true},
     {.path = NULL},
 };

@@ -364,37 +364,39 @@ static void update_certificate(struct kl_exchange *x)
 
 /* ---- routes ---- */
 
-#define ROUTE(verb, where, function)                                                               \
+#define ROUTE(verb, where, function, first)                                                        \
     {                                                                                              \
-        .method = verb, .path = "/certificates/" where, .serve = function                          \
+        .method = verb, .path = "/certificates/" where, .serve = function, .rpc = first            \
     }
-#define SLOW(verb, where, function)                                                                \
+#define SLOW(verb, where, function, first)                                                         \
     {                                                                                              \
-        .method = verb, .path = "/certificates/" where, .serve = function, .blocks = true          \
+        .method = verb, .path = "/certificates/" where, .serve = function, .rpc = first,           \
+        .blocks = true                                                                             \
     }
 
 /* The first matching route wins, so the literal segments "contacts", "issuers", "pending" and
  * "policy" come before the patterns that would take them for a name or version. */
 const struct kl_gate_route kl_certificate_routes[] = {
-    ROUTE("GET", "contacts", kl_contacts_get),
-    ROUTE("PUT", "contacts", kl_contacts_set),
-    ROUTE("DELETE", "contacts", kl_contacts_delete),
-    ROUTE("GET", "issuers", kl_issuers_list),
-    ROUTE("GET", "issuers/{name}", kl_issuer_get),
-    SLOW("PUT", "issuers/{name}", kl_issuer_put),
-    SLOW("PATCH", "issuers/{name}", kl_issuer_update),
-    ROUTE("DELETE", "issuers/{name}", kl_issuer_delete),
+    ROUTE("GET", "contacts", kl_contacts_get, KL_RPC(Contacts, Get)),
+    ROUTE("PUT", "contacts", kl_contacts_set, KL_RPC(Contacts, Set)),
+    ROUTE("DELETE", "contacts", kl_contacts_delete, KL_RPC(Contacts, Delete)),
+    ROUTE("GET", "issuers", kl_issuers_list, KL_RPC(Issuers, List)),
+    ROUTE("GET", "issuers/{name}", kl_issuer_get, KL_RPC(Issuers, Get)),
+    SLOW("PUT", "issuers/{name}", kl_issuer_put, KL_RPC(Issuers, Get)),
+    SLOW("PATCH", "issuers/{name}", kl_issuer_update, KL_RPC(Issuers, Get)),
+    ROUTE("DELETE", "issuers/{name}", kl_issuer_delete, KL_RPC(Issuers, Delete)),
     {.method = "POST",
      .path = "/certificates/{name}/create",
      .serve = kl_request_create,
+     .rpc = KL_RPC(Certificates, Create),
      .if_match = true},
-    ROUTE("POST", "{name}/import", import_certificate),
-    ROUTE("GET", "{name}/pending", kl_request_get),
-    SLOW("PATCH", "{name}/pending", kl_request_update),
-    ROUTE("DELETE", "{name}/pending", kl_request_delete),
-    ROUTE("POST", "{name}/pending/merge", kl_request_merge),
-    ROUTE("GET", "{name}/policy", kl_policy_get),
-    SLOW("PATCH", "{name}/policy", kl_policy_update),
-    SLOW("PATCH", "{name}/{version?}", update_certificate),
+    ROUTE("POST", "{name}/import", import_certificate, KL_RPC(Certificates, Import)),
+    ROUTE("GET", "{name}/pending", kl_request_get, KL_RPC(Certificates, GetRequest)),
+    SLOW("PATCH", "{name}/pending", kl_request_update, KL_RPC(Certificates, CancelRequest)),
+    ROUTE("DELETE", "{name}/pending", kl_request_delete, KL_RPC(Certificates, DeleteRequest)),
+    ROUTE("POST", "{name}/pending/merge", kl_request_merge, KL_RPC(Certificates, Merge)),
+    ROUTE("GET", "{name}/policy", kl_policy_get, KL_RPC(Certificates, GetPolicy)),
+    SLOW("PATCH", "{name}/policy", kl_policy_update, KL_RPC(Certificates, GetPolicy)),
+    SLOW("PATCH", "{name}/{version?}", update_certificate, KL_RPC(Certificates, Update)),
     {.path = NULL},
 };

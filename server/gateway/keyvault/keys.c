@@ -477,40 +477,57 @@ static void set_policy(struct kl_exchange *x)
 /* ---- routes ---- */
 
 /* Defines the two routes of a key operation: for a given version and for the current version. */
-#define USE(name, function, number)                                                                \
-    {.method = "POST", .path = "/keys/{name}/{version}/" name, .serve = function, .what = number}, \
+#define USE(name, function, first, number)                                                         \
+    {.method = "POST",                                                                             \
+     .path = "/keys/{name}/{version}/" name,                                                       \
+     .serve = function,                                                                            \
+     .rpc = first,                                                                                 \
+     .what = number},                                                                              \
     {                                                                                              \
-        .method = "POST", .path = "/keys/{name}/" name, .serve = function, .what = number          \
+        .method = "POST", .path = "/keys/{name}/" name, .serve = function, .rpc = first,           \
+        .what = number                                                                             \
     }
 
 const struct kl_gate_route kl_key_routes[] = {
     {.method = "POST",
      .path = "/keys/{name}/create",
      .serve = create_key,
+     .rpc = KL_RPC(Keys, Create),
      .if_match = true,
      .what = CREATE},
     {.method = "PUT",
      .path = "/keys/{name}",
      .serve = import_key,
+     .rpc = KL_RPC(Keys, Import),
      .if_match = true,
      .what = IMPORT},
-    {.method = "PATCH", .path = "/keys/{name}/{version?}", .serve = update_key, .what = UPDATE},
-    {.method = "POST", .path = "/keys/{name}/rotate", .serve = rotate_key, .what = ROTATE},
+    {.method = "PATCH",
+     .path = "/keys/{name}/{version?}",
+     .serve = update_key,
+     .rpc = KL_RPC(Keys, Update),
+     .what = UPDATE},
+    {.method = "POST",
+     .path = "/keys/{name}/rotate",
+     .serve = rotate_key,
+     .rpc = KL_RPC(Keys, Rotate),
+     .what = ROTATE},
     {.method = "GET",
      .path = "/keys/{name}/rotationpolicy",
      .serve = get_policy,
+     .rpc = KL_RPC(Keys, GetPolicy),
      .what = GET_POLICY},
     {.method = "PUT",
      .path = "/keys/{name}/rotationpolicy",
      .serve = set_policy,
+     .rpc = KL_RPC(Keys, SetPolicy),
      .what = SET_POLICY},
-    USE("encrypt", kl_key_serve_crypt, KL_CRYPT_ENCRYPT),
-    USE("decrypt", kl_key_serve_crypt, KL_CRYPT_DECRYPT),
-    USE("wrapkey", kl_key_serve_crypt, KL_CRYPT_WRAP),
-    USE("unwrapkey", kl_key_serve_crypt, KL_CRYPT_UNWRAP),
-    USE("sign", kl_key_serve_sign, 0),
-    USE("verify", kl_key_serve_verify, 0),
-    USE("release", kl_key_serve_release, 0),
-    {.method = "POST", .path = "/rng", .serve = kl_key_serve_random},
+    USE("encrypt", kl_key_serve_crypt, KL_RPC(Keys, Encrypt), KL_CRYPT_ENCRYPT),
+    USE("decrypt", kl_key_serve_crypt, KL_RPC(Keys, Decrypt), KL_CRYPT_DECRYPT),
+    USE("wrapkey", kl_key_serve_crypt, KL_RPC(Keys, WrapKey), KL_CRYPT_WRAP),
+    USE("unwrapkey", kl_key_serve_crypt, KL_RPC(Keys, UnwrapKey), KL_CRYPT_UNWRAP),
+    USE("sign", kl_key_serve_sign, KL_RPC(Keys, Sign), 0),
+    USE("verify", kl_key_serve_verify, KL_RPC(Keys, Verify), 0),
+    USE("release", kl_key_serve_release, NULL, 0),
+    {.method = "POST", .path = "/rng", .serve = kl_key_serve_random, .rpc = KL_RPC(Vaults, Random)},
     {.path = NULL},
 };

@@ -274,48 +274,28 @@ static void serve(struct kl_exchange *x)
     kl_gate_ask(x, method, request, answered);
 }
 
-#define LIFECYCLE(kind, plural)                                                                    \
-    {.method = "GET",                                                                              \
-     .path = "/" plural "/{name}/versions",                                                        \
-     .serve = serve,                                                                               \
-     .what = WHAT(kind, LIST_VERSIONS)},                                                           \
-        {.method = "GET",                                                                          \
-         .path = "/" plural "/{name}/{version?}",                                                  \
-         .serve = serve,                                                                           \
-         .what = WHAT(kind, GET)},                                                                 \
-        {.method = "GET", .path = "/" plural, .serve = serve, .what = WHAT(kind, LIST)},           \
-        {.method = "DELETE",                                                                       \
-         .path = "/" plural "/{name}",                                                             \
-         .serve = serve,                                                                           \
-         .what = WHAT(kind, DELETE)},                                                              \
-        {.method = "POST",                                                                         \
-         .path = "/" plural "/restore",                                                            \
-         .serve = serve,                                                                           \
-         .what = WHAT(kind, RESTORE)},                                                             \
-        {.method = "POST",                                                                         \
-         .path = "/" plural "/{name}/backup",                                                      \
-         .serve = serve,                                                                           \
-         .what = WHAT(kind, BACKUP)},                                                              \
-        {.method = "GET",                                                                          \
-         .path = "/deleted" plural,                                                                \
-         .serve = serve,                                                                           \
-         .what = WHAT(kind, LIST_DELETED)},                                                        \
-        {.method = "GET",                                                                          \
-         .path = "/deleted" plural "/{name}",                                                      \
-         .serve = serve,                                                                           \
-         .what = WHAT(kind, GET_DELETED)},                                                         \
-        {.method = "DELETE",                                                                       \
-         .path = "/deleted" plural "/{name}",                                                      \
-         .serve = serve,                                                                           \
-         .what = WHAT(kind, PURGE)},                                                               \
+#define ROUTE(verb, place, first, number)                                                          \
     {                                                                                              \
-        .method = "POST", .path = "/deleted" plural "/{name}/recover", .serve = serve,             \
-        .what = WHAT(kind, RECOVER)                                                                \
+        .method = (verb), .path = (place), .serve = serve, .rpc = (first), .what = (number)        \
     }
+#define LIFECYCLE(kind, service, plural)                                                           \
+    ROUTE("GET", "/" plural "/{name}/versions", KL_RPC(service, ListVersions),                     \
+          WHAT(kind, LIST_VERSIONS)),                                                              \
+        ROUTE("GET", "/" plural "/{name}/{version?}", KL_RPC(service, Get), WHAT(kind, GET)),      \
+        ROUTE("GET", "/" plural, KL_RPC(service, List), WHAT(kind, LIST)),                         \
+        ROUTE("DELETE", "/" plural "/{name}", KL_RPC(service, Delete), WHAT(kind, DELETE)),        \
+        ROUTE("POST", "/" plural "/restore", KL_RPC(service, Restore), WHAT(kind, RESTORE)),       \
+        ROUTE("POST", "/" plural "/{name}/backup", KL_RPC(service, Backup), WHAT(kind, BACKUP)),   \
+        ROUTE("GET", "/deleted" plural, KL_RPC(service, ListDeleted), WHAT(kind, LIST_DELETED)),   \
+        ROUTE("GET", "/deleted" plural "/{name}", KL_RPC(service, GetDeleted),                     \
+              WHAT(kind, GET_DELETED)),                                                            \
+        ROUTE("DELETE", "/deleted" plural "/{name}", KL_RPC(service, Purge), WHAT(kind, PURGE)),   \
+        ROUTE("POST", "/deleted" plural "/{name}/recover", KL_RPC(service, Recover),               \
+              WHAT(kind, RECOVER))
 
 const struct kl_gate_route kl_lifecycle_routes[] = {
-    LIFECYCLE(KL_DATA_SECRET, "secrets"),
-    LIFECYCLE(KL_DATA_KEY, "keys"),
-    LIFECYCLE(KL_DATA_CERTIFICATE, "certificates"),
+    LIFECYCLE(KL_DATA_SECRET, Secrets, "secrets"),
+    LIFECYCLE(KL_DATA_KEY, Keys, "keys"),
+    LIFECYCLE(KL_DATA_CERTIFICATE, Certificates, "certificates"),
     {.path = NULL},
 };

@@ -559,7 +559,7 @@ static void begin_device(struct kl_exchange *x)
 
 #define OPEN(Method, Path, Serve)                                                                  \
     {                                                                                              \
-        .method = (Method), .path = (Path), .serve = (Serve), .open = true, .form = true           \
+        .method = (Method), .path = (Path), .serve = (Serve), .open = true                         \
     }
 
 /* The login routes. Most exist twice: with "v2.0" for Entra clients and without it for ADFS

@@ -5,6 +5,8 @@
 #include "server/rpc/transport/wire.h"
 
 enum { PAYLOAD_FIELD = 5 }; /* Call.payload */
+/* The metadata entry that makes a Whoami call a token check for a method; see token_check.h. */
+#define TOKEN_CHECK_KEY "token-check"
 
 /* ---- incoming calls ---- */
 
@@ -59,6 +61,12 @@ static enum kl_status open_call(void *state, const struct kl_origin *origin, str
         .allow_follower = e->call->allow_follower,
     };
     if (origin->from_node != 0) { /* Only a node may call on behalf of a client. */
+        const char *checked_for = metadata(e->call, TOKEN_CHECK_KEY);
+
+        if (checked_for != NULL) {
+            head->method = checked_for;
+            head->token_only = true;
+        }
         head->remote = metadata(e->call, "remote");
         head->audience = metadata(e->call, "audience");
         head->caller = metadata(e->call, "caller");
@@ -159,13 +167,14 @@ enum kl_status kl_call_pack(const struct kl_call_head *head, struct kl_buf *out)
     const char *const pairs[][2] = {{"authorization", head->authorization},
                                     {"remote", head->remote},
                                     {"audience", head->audience},
-                                    {"caller", head->caller}};
+                                    {"caller", head->caller},
+                                    {TOKEN_CHECK_KEY, head->token_only ? head->method : NULL}};
     enum { PAIRS = sizeof pairs / sizeof pairs[0] };
     Kluis__V1__Call call = KLUIS__V1__CALL__INIT;
     Kluis__V1__Metadata entries[PAIRS];
     Kluis__V1__Metadata *metadata[PAIRS];
 
-    call.method = kl_pb_text(head->method);
+    call.method = kl_pb_text(head->token_only ? KL_RPC(Identity, Whoami)->path : head->method);
     call.deadline_ms = head->deadline_ms;
     call.consistency = head->consistency;
     call.max_age_ms = head->max_age_ms;

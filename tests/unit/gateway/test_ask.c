@@ -4,6 +4,7 @@
  */
 #include "common/alloc.h"
 #include "server/gateway/gate_impl.h"
+#include "server/rpc/token_check.h"
 #include "server/rpc/transport/envelope.h"
 #include "server/rpc/transport/wire.h"
 #include "tests/lib/test.h"
@@ -188,6 +189,19 @@ enum kl_status __wrap_kl_dispatch_message(struct kl_dispatch *d, const struct kl
     queue.calls[queue.n++] = *origin;
     (void)pthread_mutex_unlock(&queue.lock);
     return KL_OK;
+}
+
+static bool token_is_new;
+
+bool __wrap_kl_dispatch_knows_token(struct kl_dispatch *d, const uint8_t *digest,
+                                    const char *audience);
+bool __wrap_kl_dispatch_knows_token(struct kl_dispatch *d, const uint8_t *digest,
+                                    const char *audience)
+{
+    (void)d;
+    (void)digest;
+    (void)audience;
+    return !token_is_new;
 }
 
 enum kl_status __wrap_kl_authority_ids(struct kl_authority *authority, struct kl_cluster_ids *out);
@@ -480,6 +494,23 @@ TEST(ask, shortcut_to_the_leader)
     check_purge("prod", 204, 1, 0);
     kl_gate_free(gate);
     stopped_us = 0;
+    peers = NULL;
+}
+
+/* A node of release 0.19 answers a token check with OK, because it sees a Whoami call. */
+TEST(ask, token_is_checked_by_the_last_release)
+{
+    peers = (struct kl_peers *)&peers;
+    token_is_new = true;
+    open_gate(KL_NOT_LEADER);
+    leader_outcome = KL_UNAUTHENTICATED;
+    check_purge("prod", 401, 1, 1);
+    leader_outcome = KL_CANCELLED; /* This status alone does not say that the token is valid. */
+    check_purge("prod", 503, 1, 1);
+    leader_outcome = KL_OK;
+    check_purge("prod", 204, 2, 2);
+    kl_gate_free(gate);
+    token_is_new = false;
     peers = NULL;
 }
 
