@@ -10,7 +10,6 @@
 #include "common/names.h"
 #include "server/auth/jwt.h"
 #include "server/auth/operator.h"
-#include "server/core/level.h"
 #include "server/handlers/access/effective.h"
 #include "server/handlers/access/orphans.h"
 #include "server/handlers/access/roles.h"
@@ -357,25 +356,12 @@ static bool is_deployed(const struct kl_call *call)
            ((const Kluis__V1__KeyCreateRequest *)call->request)->deploy;
 }
 
-/* Returns true if the caller could grant itself the permission. This requires feature level 12:
- * below it, no guard would stop the write if the vault switched to RBAC before the write is
- * applied. */
-static bool could_grant(const struct kl_call *call, const struct kl_view *view,
-                        enum kl_permission permission, const struct kl_resource *object)
-{
-    uint32_t level = KL_LEVEL_1;
-
-    return call->who != NULL && kl_core_level(view, &level) == KL_OK && level >= KL_LEVEL_12 &&
-           kl_who_could_grant(call->who, permission, object);
-}
-
 /*
  * Allows a deployment's write if the caller holds each permission or could grant it to itself, and
  * notes which case applied for the audit record. Any client can mark a write as a deployment, but
  * it gains nothing that it could not get with one more call.
  */
-static enum kl_status may_deploy(struct kl_work *w, const struct kl_view *view,
-                                 struct kl_resource *object)
+static enum kl_status may_deploy(struct kl_work *w, struct kl_resource *object)
 {
     const enum kl_permission permission_mask[] = {w->call.route->permission,
                                                   KL_PERMISSION_KEY_SET_POLICY};
@@ -387,7 +373,7 @@ static enum kl_status may_deploy(struct kl_work *w, const struct kl_view *view,
         if (kl_call_holds(&w->call, permission_mask[i], object)) {
             continue;
         }
-        if (!could_grant(&w->call, view, permission_mask[i], object)) {
+        if (w->call.who == NULL || !kl_who_could_grant(w->call.who, permission_mask[i], object)) {
             return refuse(w, permission_mask[i]);
         }
         basis = object->role_based ? "could_assign_role" : "could_set_policy";
@@ -470,8 +456,7 @@ static enum kl_status in_vault(struct kl_work *w, const struct kl_view *view, co
         st = may_filter(w, &resource);
         besides = NULL;
     } else if (st == KL_OK) {
-        st = is_deployed(&w->call) ? may_deploy(w, view, &resource)
-                                   : allowed(w, permission, &resource);
+        st = is_deployed(&w->call) ? may_deploy(w, &resource) : allowed(w, permission, &resource);
     }
     st = st == KL_OK && also != KL_PERMISSION_NONE ? allowed(w, also, &resource) : st;
     while (st == KL_OK && besides != NULL && *besides != KL_PERMISSION_NONE) {
@@ -582,7 +567,7 @@ enum kl_status kl_authorise_here(struct kl_work *w, const struct kl_read *read)
         return in_vault(w, view, kl_work_vault_name(w));
     }
     if (is_deployed(&w->call)) { /* The caller uses a token from the configuration. */
-        return may_deploy(w, view, &resource);
+        return may_deploy(w, &resource);
     }
     if (w->call.who == NULL || route->permission == KL_PERMISSION_NONE ||
         route->permission == KL_PERMISSION_NODE) {

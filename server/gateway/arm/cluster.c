@@ -303,8 +303,7 @@ static json_t *group_json(const struct kl_node_view *node, const struct scan *s,
 /* ---- regions and moves ---- */
 
 /* Sends a request to the metadata group's leader. Returns NULL if there is no leader or the call
- * fails, as it does with an older release. The call is not retried, so that the status stays
- * available during an outage. */
+ * fails. The call is not retried, so that the status stays available during an outage. */
 static const void *ask_metadata(struct kl_exchange *x, const struct scan *s,
                                 const struct kl_method *method, const ProtobufCMessage *request)
 {

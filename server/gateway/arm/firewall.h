@@ -11,8 +11,7 @@ Kluis__V1__FirewallChange *kl_arm_firewall_read(struct kl_exchange *x, const jso
                                                 bool patch);
 
 /* Returns true if the change must be sent for the vault, which is NULL for a new one. Settings that
- * restrict nothing are only stored as written while a vault has no firewall, so that they also work
- * below feature level 13. */
+ * restrict nothing are only stored as written while a vault has no firewall. */
 bool kl_arm_firewall_needed(const Kluis__V1__FirewallChange *change, const Kluis__V1__Vault *vault);
 
 /* Reduces a change, in place, to the part that closes the firewall: networkAcls if it denies by

@@ -45,7 +45,7 @@ static struct kl_arm_heard add_kept(struct kl_exchange *x, json_t *to,
 
     r.subscription = kl_data_arg(x, 0);
     r.page_size = KL_PAGE_MAX;
-    /* A leader of an earlier release ignores the name, so the loop compares it again. */
+    /* The handler takes the name as a prefix, so the loop compares it. */
     if (one != NULL && kl_resource_group_check(x->args[1], NULL) == KL_OK) {
         r.resource_group = kl_data_arg(x, 1);
     }

@@ -201,7 +201,7 @@ static const Kluis__V1__Secret *newest_secret(struct kl_exchange *x, const Kluis
     r.page_size = 1;
     r.newest_first = true;
     *heard = kl_arm_call(x, KL_RPC(Secrets, ListVersions), &r.base);
-    /* An older leader cannot sort versions, so list them all and compare their dates. */
+    /* Versions that were stored below feature level 3 have no order, so compare all their dates. */
     if (heard->status == KL_UNIMPLEMENTED) {
         r.newest_first = false;
         r.page_size = KL_PAGE_MAX;

@@ -283,8 +283,7 @@ static void read_role(struct kl_exchange *x, Kluis__V1__RoleDefinition *role)
     kl_data_refuse_unread(x, x->json);
 }
 
-/* Returns the RPC method for storing a role. A role with restrictions that an earlier release would
- * ignore uses a newer method, which an older leader refuses. */
+/* Returns the RPC method for storing a role. A role with restrictions has a method of its own. */
 static const struct kl_method *set_method(const Kluis__V1__RoleDefinition *definition)
 {
     const struct kl_role role = role_of(definition);
@@ -327,11 +326,6 @@ void kl_arm_role_put(struct kl_exchange *x)
         kl_gate_refuse(x, 409, "RoleDefinitionWithSameNameExists", NULL,
                        "A custom role with the same name '%s' already exists in this directory.",
                        role.name);
-    } else if (heard.status == KL_UNIMPLEMENTED) {
-        kl_gate_refuse(x, 400, "BadRequest", NULL,
-                       "The role was not stored, because a node of an earlier release would ignore "
-                       "its assignableScopes, condition or excluded actions. Upgrade every node, "
-                       "then run kluis cluster upgrade.");
     } else if (heard.status == KL_NOT_FOUND) {
         kl_gate_refuse(x, 400, "BadRequest", NULL, "Built-in roles cannot be changed.");
     } else if (heard.status != KL_OK) {
@@ -412,17 +406,6 @@ struct assignment_query {
     bool above_only; /* Exclude assignments below the scope, as the filter atScope() requests. */
 };
 
-static bool counts(const struct assignment_query *q, const Kluis__V1__RoleAssignment *a)
-{
-    struct kl_realm at;
-    const char *limit;
-
-    return (q->at->id[0] == '\0' || strcasecmp(q->at->id, a->id) == 0) &&
-           kl_realm_parse(a->scope, &at, &limit) == KL_OK &&
-           (kl_realm_within(&q->at->at, &at) ||
-            (!q->above_only && kl_realm_within(&at, &q->at->at)));
-}
-
 /* Adds the matching assignments to `to`. A caller that may not list from the root scope gets only
  * those at and below the target scope. */
 static struct kl_arm_heard find_assignments(struct kl_exchange *x, const struct assignment_query *q,
@@ -434,7 +417,6 @@ static struct kl_arm_heard find_assignments(struct kl_exchange *x, const struct 
     r.page_size = KL_PAGE_MAX;
     r.principal_id = kl_arm_packed(q->principal);
     r.scope = kl_arm_packed("/");
-    /* A leader of an earlier release ignores these filters, so counts() checks them again. */
     r.related_scope = kl_arm_packed(q->at->scope);
     r.above_only = q->above_only;
     r.id = kl_arm_packed(kl_subscription_check(q->at->id, NULL) == KL_OK ? q->at->id : "");
@@ -451,7 +433,8 @@ static struct kl_arm_heard find_assignments(struct kl_exchange *x, const struct 
             return heard;
         }
         for (size_t i = 0; i < page->n_assignments; i++) {
-            if (counts(q, page->assignments[i])) {
+            /* An id that is no UUID is not sent as a filter, and matches nothing. */
+            if (q->at->id[0] == '\0' || strcasecmp(q->at->id, page->assignments[i]->id) == 0) {
                 (void)json_array_append_new(to, assignment_json(x, q->at, page->assignments[i]));
             }
         }
@@ -473,10 +456,9 @@ static struct kl_arm_heard find_in_groups(struct kl_exchange *x, const struct as
     r.page_size = KL_PAGE_MAX; /* One page holds all local groups of a principal. */
     heard = kl_arm_call(x, KL_RPC(PrincipalGroups, List), &r.base);
     page = heard.response;
-    /* The direct assignments are the whole answer if the assignee is itself a group, if the leader
-     * runs a release without groups, or if the caller may not read groups. */
-    if (heard.status == KL_INVALID_ARGUMENT || heard.status == KL_UNIMPLEMENTED ||
-        heard.status == KL_FORBIDDEN) {
+    /* The direct assignments are the whole answer if the assignee is itself a group, or if the
+     * caller may not read groups. */
+    if (heard.status == KL_INVALID_ARGUMENT || heard.status == KL_FORBIDDEN) {
         heard.status = KL_OK;
     }
     for (size_t i = 0; page != NULL && heard.status == KL_OK && i < page->n_groups; i++) {

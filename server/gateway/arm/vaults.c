@@ -39,7 +39,7 @@ static struct kl_arm_heard list(struct kl_exchange *x, const struct kl_arm_walk 
 
     gone.page_token = live.page_token = kl_arm_packed(token);
     gone.page_size = live.page_size = (uint32_t)page_size;
-    /* A leader of an earlier release ignores these filters, so the walk checks them again. */
+    /* The walk filters too, because an invalid name is not sent and ListDeleted has no filters. */
     if (kl_subscription_check(walk->subscription, NULL) == KL_OK) {
         live.subscription = kl_arm_packed(walk->subscription);
     }
@@ -54,8 +54,8 @@ static struct kl_arm_heard list(struct kl_exchange *x, const struct kl_arm_walk 
  * Returns the token of a walk that stopped after the first n vaults of the RPC page `token`. It has
  * the form "NAME.TOKEN": continue after the vault NAME in the RPC page TOKEN.
  *
- * Without the filters, as at a node of an earlier release, that page could end before NAME, and the
- * next one would repeat vaults. A client therefore gets the RPC page that starts right after NAME.
+ * After vaults have been created, that page could end before NAME, and the next one would repeat
+ * vaults. A client therefore gets the RPC page that starts right after NAME.
  */
 static const char *walk_token(struct kl_exchange *x, const struct kl_arm_walk *walk,
                               const char *token, size_t n, const char *last)
@@ -587,9 +587,6 @@ static void create_failed(struct kl_exchange *x, const struct kl_arm_heard *hear
                strcmp(kl_gate_field(heard->reply), "name") == 0) {
         kl_gate_refuse(x, 400, "VaultNameNotValid", NULL, "The vault name '%s' is invalid: %s.",
                        name, kl_gate_explanation(heard->reply));
-    } else if (heard->status == KL_UNIMPLEMENTED) { /* The leader has no WithFirewall methods. */
-        kl_gate_refuse(x, 409, "Conflict", NULL,
-                       "A firewall needs feature level 13. Upgrade all nodes first.");
     } else {
         kl_arm_failed(x, heard);
     }

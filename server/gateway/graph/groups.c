@@ -35,9 +35,7 @@ const Kluis__V1__PrincipalGroup *kl_graph_group_find(struct kl_exchange *x, cons
 
     r.group = kl_arm_packed(group);
     heard = kl_arm_call(x, KL_RPC(PrincipalGroups, Get), &r.base);
-    /* A leader of an earlier release lacks the method, and its cluster has no groups. */
-    *failed =
-        heard.status != KL_OK && heard.status != KL_NOT_FOUND && heard.status != KL_UNIMPLEMENTED;
+    *failed = heard.status != KL_OK && heard.status != KL_NOT_FOUND;
     if (*failed) {
         kl_graph_failed(x, &heard);
     }

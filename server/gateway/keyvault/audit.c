@@ -105,7 +105,7 @@ static const char *read_filter(struct kl_exchange *x, struct search *s)
 /* Checks $skiptoken, and reads its memory if it has one. */
 static bool read_skiptoken(const char *text, struct memory *memory)
 {
-    enum { PLACE_LEN = 32 }; /* The page token of an earlier release has one place, not two. */
+    enum { PLACE_LEN = 32 }; /* The page token of release 0.19 has one place, not two. */
 
     while (*text == '.') {
         size_t n;
@@ -375,7 +375,7 @@ static void list(struct kl_exchange *x)
     const char *skiptoken = kl_gate_query(x, "$skiptoken");
     const ProtobufCMessage *response = NULL;
     const Kluis__V1__Reply *reply = NULL;
-    Kluis__V1__AuditListResponse first;
+    const Kluis__V1__AuditListResponse *first;
     json_t *values;
     enum kl_status st;
 
@@ -395,20 +395,15 @@ static void list(struct kl_exchange *x)
     s.request.list_nodes = true;
     s.request.page_size = 1;
     st = kl_gate_call(x, method, &s.request.base, &reply, &response);
-    if (st == KL_OK) {
-        first = *(const Kluis__V1__AuditListResponse *)response;
-        s.new_vault = reply->server_time_ms < first.vault_created_ms + NEW_VAULT_MS;
-        /* A leader of an earlier release does not list the nodes. */
-        st = first.filtered ? KL_OK
-                            : kl_audit_list_nodes(x->o->node, &x->arena, &s.query, 0, &first);
-    }
     if (st != KL_OK) {
         kl_gate_failed(x, st, reply);
         return;
     }
+    first = (const void *)response;
+    s.new_vault = reply->server_time_ms < first->vault_created_ms + NEW_VAULT_MS;
     s.missing = json_array();
-    ask_nodes(x, &first, skiptoken, &s);
-    values = merge(&s, &first);
+    ask_nodes(x, first, skiptoken, &s);
+    values = merge(&s, first);
     kl_gate_answer(x, 200, "",
                    json_pack("{s:o, s:b, s:o, s:o}", "value", values, "filtered", true, "missing",
                              s.missing, "nextLink", next_link(x, &s)));

@@ -149,11 +149,6 @@ static void read_x509(struct kl_exchange *x, const json_t *in, Kluis__V1__Certif
     to->validity_months = (uint32_t)months;
     to->written_empty = empty;
     to->ca = ca;
-    if (ca || to->n_ip_addresses + to->n_uris != 0) {
-        kl_certificate_needs_upgrade(x, ca                ? "basic_constraints.ca"
-                                        : to->n_uris != 0 ? "uris"
-                                                          : "ipAddresses");
-    }
 }
 
 static void read_issuer(struct kl_exchange *x, const json_t *in, Kluis__V1__CertificatePolicy *to)

@@ -184,31 +184,6 @@ void kl_request_get(struct kl_exchange *x)
     ask_request(x, got);
 }
 
-static void shown(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply,
-                  const ProtobufCMessage *response)
-{
-    const Kluis__V1__CertificateRequest *r = status == KL_OK ? request_of(response) : NULL;
-    json_int_t created_s;
-
-    (void)reply;
-    if (r == NULL) {
-        kl_certificate_failed(x, "get", KL_NOT_FOUND, x->state);
-        return;
-    }
-    created_s = (json_int_t)(r->created_ms / 1000);
-    kl_gate_answer(x, 200, "",
-                   json_pack("{s:s, s:{s:b, s:I, s:I}, s:{s:s}}", "id",
-                             kl_data_id(x, "certificates", r->name, r->request_id), "attributes",
-                             "enabled", 0, "created", created_s, "updated", created_s, "pending",
-                             "id", kl_data_id(x, "certificates", r->name, "pending")));
-}
-
-void kl_request_show(struct kl_exchange *x, const Kluis__V1__Reply *not_found)
-{
-    x->state = (void *)(uintptr_t)not_found; /* The reply stays valid until the exchange ends. */
-    ask_request(x, shown);
-}
-
 static void deleted(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply,
                     const ProtobufCMessage *response)
 {

@@ -31,21 +31,11 @@ void kl_certificate_enabled(struct kl_exchange *x, bool *disabled)
     *disabled = !enabled;
 }
 
-void kl_certificate_needs_upgrade(struct kl_exchange *x, const char *member)
-{
-    if (kl_data_has_old_node(x)) {
-        kl_data_wrong(x, member, "omitted until every node has been upgraded");
-    }
-}
-
 bool kl_certificate_order(struct kl_exchange *x)
 {
     bool preserve = false;
 
     kl_data_bool(x, x->json, "preserveCertOrder", &preserve);
-    if (preserve) {
-        kl_certificate_needs_upgrade(x, "preserveCertOrder");
-    }
     return preserve;
 }
 
@@ -392,7 +382,7 @@ const struct kl_gate_route kl_certificate_routes[] = {
      .if_match = true},
     ROUTE("POST", "{name}/import", import_certificate, KL_RPC(Certificates, Import)),
     ROUTE("GET", "{name}/pending", kl_request_get, KL_RPC(Certificates, GetRequest)),
-    SLOW("PATCH", "{name}/pending", kl_request_update, KL_RPC(Certificates, CancelRequest)),
+    SLOW("PATCH", "{name}/pending", kl_request_update, KL_RPC(Certificates, GetRequest)),
     ROUTE("DELETE", "{name}/pending", kl_request_delete, KL_RPC(Certificates, DeleteRequest)),
     ROUTE("POST", "{name}/pending/merge", kl_request_merge, KL_RPC(Certificates, Merge)),
     ROUTE("GET", "{name}/policy", kl_policy_get, KL_RPC(Certificates, GetPolicy)),

@@ -10,9 +10,6 @@
 
 /* ---- reading ---- */
 
-/* Records the member as invalid while any node runs a release below feature level 12, which would
- * ignore the member. */
-void kl_certificate_needs_upgrade(struct kl_exchange *x, const char *member);
 /* Returns the value of preserveCertOrder in the request body. */
 bool kl_certificate_order(struct kl_exchange *x);
 /* Sets *disabled from attributes.enabled of a new version. The dates in the attributes are ignored,
@@ -59,9 +56,6 @@ void kl_policy_update(struct kl_exchange *x); /* This route blocks. */
 
 void kl_request_create(struct kl_exchange *x);
 void kl_request_get(struct kl_exchange *x);
-/* Shows a pending certificate using only its request. This is the fallback for a leader of an
- * earlier release, which ignores include_pending. */
-void kl_request_show(struct kl_exchange *x, const Kluis__V1__Reply *not_found);
 void kl_request_update(struct kl_exchange *x); /* This route blocks. */
 void kl_request_delete(struct kl_exchange *x);
 void kl_request_merge(struct kl_exchange *x);

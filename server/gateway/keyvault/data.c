@@ -449,22 +449,6 @@ void kl_data_answer_list(struct kl_exchange *x, json_t *values, const char *next
     kl_gate_answer(x, 200, "", json_pack("{s:o, s:o}", "value", values, "nextLink", next));
 }
 
-bool kl_data_has_old_node(const struct kl_exchange *x)
-{
-    enum { LEVEL = 12 };
-    const struct kl_node_view *node = x->o->node;
-
-    for (size_t i = 0; node->level != NULL && i < node->nodes_n; i++) {
-        /* A node whose level is unknown has not connected, so it cannot get the call. */
-        const uint32_t level = node->level(node->ctx, node->nodes[i].node_id);
-
-        if ((node->nodes[i].marks & KL_NODE_REMOVED) == 0 && level != 0 && level < LEVEL) {
-            return true;
-        }
-    }
-    return false;
-}
-
 bool kl_data_wants_details(struct kl_exchange *x)
 {
     return strcmp(kl_gate_query(x, "details"), "true") == 0;

@@ -100,8 +100,7 @@ Kluis__V1__PreviousValues *kl_data_previous(struct kl_exchange *x);
 const char *kl_data_time_etag(struct kl_exchange *x, uint64_t updated_ms);
 /* Returns the time in an If-Match with such an ETag, or 0 without the header. */
 uint64_t kl_data_if_updated(struct kl_exchange *x);
-/* Returns the ETag header line for a version of a secret, or "" while some node's release would
- * ignore If-Match. */
+/* Returns the ETag header line for a version of a secret. */
 const char *kl_secret_etag(struct kl_exchange *x, const Kluis__V1__Secret *secret);
 json_t *kl_key_json(struct kl_exchange *x, const ProtobufCMessage *key, enum kl_shape shape);
 json_t *kl_certificate_json(struct kl_exchange *x, const ProtobufCMessage *certificate,
@@ -120,8 +119,6 @@ const char *kl_data_encode(struct kl_exchange *x, const char *text);
 /* Sends one page of a list as {"value": [...], "nextLink": …}. Takes ownership of `values`. */
 void kl_data_answer_list(struct kl_exchange *x, json_t *values, const char *next_page_token);
 
-/* Returns true if a node that could get the call runs a release from before feature level 12. */
-bool kl_data_has_old_node(const struct kl_exchange *x);
 /* Returns true if the query has details=true, which asks for members that Azure's answers lack. */
 bool kl_data_wants_details(struct kl_exchange *x);
 

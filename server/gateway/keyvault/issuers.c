@@ -360,19 +360,11 @@ static bool set_issuer(struct kl_exchange *x, const json_t *in, const Kluis__V1_
     r.if_updated_ms = if_updated_ms;
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
-    /* An earlier release ignores the CA. Without a provider, it refuses the request. */
-    if (r.ca[0] != '\0' && strcasecmp(r.provider, "Kluis") == 0) {
-        r.provider = (char *)(uintptr_t)protobuf_c_empty_string;
-    }
     st = kl_gate_call(x, KL_RPC(Issuers, Set), &r.base, &reply, &response);
     if (st == KL_CONDITION_FAILED) {
         return false;
     }
-    if (r.provider[0] == '\0' && (st == KL_OK ? issuer_of(response)->ca[0] == '\0'
-                                              : strcmp(kl_gate_field(reply), "provider") == 0)) {
-        kl_data_wrong(x, "authority", "omitted until every node has been upgraded");
-        (void)kl_data_is_wrong(x);
-    } else if (st != KL_OK) {
+    if (st != KL_OK) {
         issuer_failed(x, "setissuers", st, reply);
     } else {
         kl_gate_answer(x, 200, "", issuer_json(x, issuer_of(response)));

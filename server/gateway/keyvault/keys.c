@@ -377,9 +377,7 @@ static json_t *actions_json(struct kl_exchange *x, const Kluis__V1__RotationPoli
         (void)json_array_append_new(actions, action_json(p->actions[i]));
         notifies = notifies || strcmp(p->actions[i]->action, "Notify") == 0;
     }
-    /* Omit the default while old nodes run: if a client wrote it back, they would refuse it in a
-     * policy with a short expiry. */
-    if (!notifies && !kl_data_has_old_node(x)) {
+    if (!notifies) {
         (void)json_array_append_new(
             actions, json_pack("{s:{s:s}, s:{s:s}}", "trigger", "timeBeforeExpiry",
                                kl_gate_text(x, "P%uD", (unsigned)KL_EXPIRY_NOTICE_DAYS), "action",

@@ -177,12 +177,10 @@ static bool refuse_content_type(struct kl_exchange *x, const Kluis__V1__Secret *
     if (wanted[0] == '\0' || !secret->managed || strcasecmp(wanted, secret->content_type) == 0) {
         return false;
     }
-    kl_gate_refuse(
-        x, 400, "BadParameter", NULL, "Secret %s cannot be converted to this outContentType. %s",
-        secret->name,
-        strcasecmp(wanted, KL_PEM_TYPE) == 0
-            ? "The vault's leader runs an earlier release: upgrade it, or omit the parameter."
-            : "Ask for " KL_PEM_TYPE ", or omit the parameter.");
+    kl_gate_refuse(x, 400, "BadParameter", NULL,
+                   "Secret %s cannot be converted to this outContentType. Ask for " KL_PEM_TYPE
+                   ", or omit the parameter.",
+                   secret->name);
     return true;
 }
 
@@ -202,10 +200,7 @@ static void answered(struct kl_exchange *x, enum kl_status status, const Kluis__
     const ProtobufCMessage *object;
     json_t *out;
 
-    if (status == KL_NOT_FOUND && x->route->what == WHAT(KL_DATA_CERTIFICATE, GET) &&
-        x->args[1][0] == '\0') {
-        kl_request_show(x, reply);
-    } else if (status == KL_NOT_FOUND && m == &methods[RECOVER]) {
+    if (status == KL_NOT_FOUND && m == &methods[RECOVER]) {
         check_active(x, reply);
     } else if (status == KL_NOT_FOUND && m == &methods[LIST_VERSIONS]) {
         kl_data_answer_list(x, json_array(), "");

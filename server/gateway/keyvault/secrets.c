@@ -4,7 +4,6 @@
 #include "server/crypto/private.h"
 #include "server/gateway/api_version.h"
 #include "server/gateway/if_match.h"
-#include "server/handlers/objects/conditions.h"
 
 #include <assert.h>
 #include <string.h>
@@ -74,9 +73,7 @@ enum { VERSION_DIGITS = 2 * KL_ID_LEN };
 
 const char *kl_secret_etag(struct kl_exchange *x, const Kluis__V1__Secret *secret)
 {
-    /* The gateway of an older release ignores If-Match, and the client's next request may reach any
-     * node. A client therefore gets no tag to rely on until all nodes would obey it. */
-    if (strlen(secret->version) != VERSION_DIGITS || !kl_nodes_know_conditions(x->o->node)) {
+    if (strlen(secret->version) != VERSION_DIGITS) {
         return "";
     }
     return kl_data_concat(x, KL_PARTS("ETag: \"", secret->version, "\"\r\n"));
@@ -145,11 +142,6 @@ static void was_set(struct kl_exchange *x, enum kl_status status, const Kluis__V
     if (status == KL_CONDITION_FAILED) {
         kl_gate_refuse(x, 412, "PreconditionFailed", NULL, "Secret %s was not written: %s.",
                        x->args[0], kl_gate_explanation(reply));
-        return;
-    }
-    if (status == KL_UNIMPLEMENTED) { /* The leader has no method SetIf. */
-        kl_gate_refuse(x, 409, "Conflict", NULL,
-                       "A conditional write needs feature level 15. Upgrade all nodes first.");
         return;
     }
     if (status != KL_OK) {
@@ -222,8 +214,7 @@ static void copy_version(struct kl_exchange *x, enum kl_status status,
 }
 
 /* Copies a version with two ordinary calls, so that the value may be binary and never reaches the
- * client. The condition is in the query: an older node does not allow a browser to send If-Match,
- * and the portal could not tell that refusal from a node that is down. */
+ * client. The query parameter ifVersion is the condition. */
 static void roll_back(struct kl_exchange *x)
 {
     Kluis__V1__SecretGetRequest r = KLUIS__V1__SECRET_GET_REQUEST__INIT;
