@@ -20,8 +20,8 @@ static enum kl_status check_head(struct kl_work *w)
     }
     w->call.route = route;
     w->call.slot = route->slot;
-    /* An internal call is a step of a client's call, which is already counted. */
-    if (route->permission != KL_PERMISSION_NODE) {
+    /* An internal call or a token check is a step of a client's call, which is counted itself. */
+    if (route->permission != KL_PERMISSION_NODE && !w->head.token_only) {
         atomic_fetch_add(kl_method_writes(route->method) ? &w->d->writes : &w->d->reads, 1);
     }
     st = w->front->check == NULL ? KL_OK : w->front->check(w->front_state, &w->call, &w->head);
