@@ -35,7 +35,7 @@ BEGIN {
     ban("memset|bzero|explicit_bzero", "^server/(auth|crypto)/", "^$",
         "wipe with kl_wipe; initialise with an initialiser")
     ban("printf|fprintf|vprintf|vfprintf|puts|fputs|putchar|fputc|perror|dprintf|vdprintf|warn|warnx",
-        product, "^server/(main|node/(dev|reload|checks/command)|recover/(arguments|extract|recover|recover_archive|restore|restore_archive|restore_source|restore_warnings|withdrawals/(comparison|vaults|withdrawals))|runtime/log|setup/make_cluster)\\.c$|^client/(cli|examples)/",
+        product, "^server/(main|node/(dev/dev|reload|checks/command)|recover/(arguments|extract|recover|recover_archive|restore|restore_archive|restore_source|restore_warnings|withdrawals/(comparison|vaults|withdrawals))|runtime/log|setup/make_cluster)\\.c$|^client/(cli|examples)/",
         "libraries do not talk: return a status")
     ban("syslog|kl_log", product, "^server/(gateway|http|node|peers|raft|rpc|runtime)/|^server/(main|audit/(audit|space|trail|streams|long_term))\\.c$",
         "only the node, gateway, http, peers, raft, rpc and the audit trail log")
