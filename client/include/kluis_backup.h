@@ -32,8 +32,7 @@ struct kluis_backup {
     uint64_t vault_created_ms;
     /*
      * The vault's id and the cluster's identity, which a restore or recovery of the cluster changes,
-     * as 32 hex digits each. Only kluis_vault_backup() sets these and the following members. They
-     * are "" if the node runs an earlier release.
+     * as 32 hex digits each. Only kluis_vault_backup() sets these and the following members.
      */
     const char *vault_id, *cluster_identity;
     bool scheduled;    /* The caller has the token that a node gives to its backup program. */

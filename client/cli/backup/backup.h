@@ -9,8 +9,7 @@
 
 /* ---- recovery.c ---- */
 /* Updates the cluster's recovery file in `dir`. Needs the permission to back up `vault`, or
- * cluster/backup if `vault` is NULL. *path receives the file's path, valid until the command ends,
- * or NULL if a node's release is too old to export it. */
+ * cluster/backup if `vault` is NULL. *path receives the file's path, valid until the command ends. */
 int kl_cli_recovery_keep(struct kl_cli *cli, const char *vault, const char *dir, const char **path);
 /* Returns true if the cluster knows of an outside copy of its backup keys. Needs the same permission. */
 bool kl_cli_recovery_is_saved(struct kl_cli *cli, const char *vault);
@@ -42,7 +41,7 @@ struct kl_cli_history;
 int kl_cli_cluster_backup(struct kl_cli *cli);
 /* Writes a cluster backup to STEM.part and renames it to STEM-TIMESTAMP.cluster. *path is valid
  * until the command ends. Appends a description of the file to the list `done`.
- * history->origin.cluster receives the cluster's identity in hex, or "" from an earlier release. */
+ * history->origin.cluster receives the cluster's identity in hex. */
 int kl_cli_cluster_backup_dated(struct kl_cli *cli, const char *stem,
                                 struct kl_cli_history *history, json_t *done, const char **path);
 #define KL_CLI_CLUSTER_ENDING ".cluster"

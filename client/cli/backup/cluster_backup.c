@@ -45,7 +45,7 @@ struct saver {
     char part[4096 + 8];
     FILE *f;
     uint8_t id[KL_ID_LEN];
-    char identity[KL_ID_HEX_LEN + 1]; /* of the cluster; "" if the nodes do not report it */
+    char identity[KL_ID_HEX_LEN + 1]; /* of the cluster */
     size_t node;                      /* the index in status->nodes of the node to read from */
     /* A leader did not answer at its own address, so any node that the library reaches is asked. */
     bool indirect;
@@ -463,13 +463,11 @@ static void report(const struct saver *s, uint64_t began_us)
         }
     }
     st = recorded ? KLUIS_OK : report_to(s, NULL, began_us);
-    /* Earlier releases lack the metric, which matters only to scheduled backups. */
-    if (st != KLUIS_OK && (st != KLUIS_UNIMPLEMENTED || s->dated != NULL)) {
+    if (st != KLUIS_OK) {
         (void)kl_cli_complain(s->cli, KL_CLI_OK,
                               "warning: the backup is complete, but no node has recorded it for "
                               "kluis_cluster_backup_age_seconds: %s",
-                              st == KLUIS_UNIMPLEMENTED ? "the nodes run an earlier release"
-                                                        : kluis_last_error());
+                              kluis_last_error());
     }
 }
 

@@ -8,14 +8,14 @@
 
 #include <string.h>
 
-/* Returns true if a node of an earlier release wrote the backup. Its response has no recovery file,
+/* Returns true if a node of release 0.19 wrote the backup. Its response has no recovery file,
  * and does not mention a pending request. */
 static bool is_from_old_node(const struct kluis_blob *blob)
 {
     return blob->recovery_file_len == 0;
 }
 
-/* Works like keep_key() for a node of an earlier release. Fetching its recovery file needs a
+/* Works like keep_key() for a node of release 0.19. Fetching its recovery file needs a
  * permission that the caller may lack, so the backup is written in any case. */
 static void keep_key_of_old_node(struct kl_cli *cli, const char *path)
 {

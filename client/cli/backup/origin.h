@@ -19,7 +19,7 @@
 #include "common/formats/archive.h"
 
 struct kl_cli_origin {
-    char cluster[KL_ID_HEX_LEN + 1]; /* "" if a node of an earlier release made the backup */
+    char cluster[KL_ID_HEX_LEN + 1];
     char vault[KL_ID_HEX_LEN + 1];
     bool scheduled;
     uint64_t every_ms, keep_for_ms, written_ms, elapsed_ms;

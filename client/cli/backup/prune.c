@@ -16,9 +16,6 @@ enum {
     /* Scheduled backups do not start exactly on time. A promise ends this fraction of an interval
      * early, so that an unchanged schedule keeps N files and not N + 1. */
     SLACK_DIVISOR = 20,
-    /* The geography and the subscription in a header; see common/formats/archive.h. */
-    AT_PLACE = 80,
-    PLACE_LEN = 100,
 };
 
 static uint64_t least(uint64_t a, uint64_t b)
@@ -151,10 +148,8 @@ int kl_cli_history_add(struct kl_cli_history *h)
     examine_others(h);
     made->origin = h->origin;
     made->origin.elapsed_ms = made->origin.keep_for_ms == 0 ? 0 : elapsed_at(h, made);
-    made->proven = made->origin.cluster[0] != '\0';
-    return !made->proven || kl_cli_origin_write(h->fd, made)
-               ? KL_CLI_OK
-               : failed(h, "write the origin file of", h->made);
+    return kl_cli_origin_write(h->fd, made) ? KL_CLI_OK
+                                            : failed(h, "write the origin file of", h->made);
 }
 
 /* ---- removing old backups ---- */
@@ -172,16 +167,13 @@ enum kluis_status kl_cli_audit_removal(struct kl_cli *cli, const char *vault, co
              ? kl_cli_rpc_direct(cli, KL_RPC(Cluster, BackupPrune), &of_cluster, NULL, 0, &response)
              : kl_cli_rpc_direct(cli, KL_RPC(Backups, Prune), &of_vault, NULL, 0, &response);
     kl_pb_wipe_free(response, &kl_pb_allocator);
-    return st == KLUIS_UNIMPLEMENTED ? KLUIS_OK : st;
+    return st;
 }
 
 static int remove_file(const struct kl_cli_history *h, const char *name)
 {
-    /* A cluster that gives its backups no ids is below the feature level that audits this. */
-    const enum kluis_status st =
-        !h->files[0].proven
-            ? KLUIS_OK
-            : kl_cli_audit_removal(h->cli, h->created_ms == 0 ? NULL : h->subject, name);
+    const char *vault = h->origin.vault[0] == '\0' ? NULL : h->subject;
+    const enum kluis_status st = kl_cli_audit_removal(h->cli, vault, name);
 
     if (st != KLUIS_OK) {
         return kl_cli_complain(h->cli, kl_cli_failed(h->cli, st),
@@ -203,50 +195,6 @@ static int remove_file(const struct kl_cli_history *h, const char *name)
     return KL_CLI_OK;
 }
 
-static void warn_of_later(const struct kl_cli_history *h, const char *name)
-{
-    kl_cli_warn(h->cli,
-                "kluis backup run: warning: %s/%s is dated later than the new backup, so it is "
-                "kept and not counted for --keep\n",
-                h->dir, name);
-}
-
-/* Returns true if the file is, or may be, the backup of another vault: it is from another geography
- * or subscription, or predates this vault. A file that is too short for a header is no backup. */
-static bool looks_foreign(const struct kl_cli_history *h, const struct kl_cli_backup_file *file)
-{
-    if (!file->has_head) {
-        return file->bytes >= KL_ARCHIVE_HEAD_LEN;
-    }
-    return !kl_bytes_eq(kl_bytes_of(file->head + AT_PLACE, PLACE_LEN),
-                        kl_bytes_of(h->files[0].head + AT_PLACE, PLACE_LEN)) ||
-           time_of(file) < h->created_ms;
-}
-
-/* Prunes by names and headers, because a node of an earlier release gives no ids. A file with an
- * origin is left for a run that can judge it. */
-static int prune_without_ids(const struct kl_cli_history *h, uint64_t keep)
-{
-    uint64_t kept = 1;
-    int code = KL_CLI_OK;
-
-    for (size_t i = 1; code == KL_CLI_OK && i < h->files_n; i++) {
-        const struct kl_cli_backup_file *file = &h->files[i];
-
-        if (file->proven || (h->created_ms != 0 && looks_foreign(h, file))) {
-            continue;
-        }
-        if (last_name_first(file, h->files) < 0) {
-            warn_of_later(h, file->name);
-        } else if (kept >= keep) {
-            code = remove_file(h, file->name);
-        } else if (file->has_head) {
-            kept++;
-        }
-    }
-    return code;
-}
-
 int kl_cli_history_prune(struct kl_cli_history *h, uint64_t keep)
 {
     const struct kl_cli_backup_file *made = h->files;
@@ -255,9 +203,6 @@ int kl_cli_history_prune(struct kl_cli_history *h, uint64_t keep)
     size_t unproven = 0;
     int code = KL_CLI_OK;
 
-    if (!made->proven) {
-        return prune_without_ids(h, keep);
-    }
     qsort(h->files + 1, h->files_n - 1, sizeof *h->files, newest_first);
     for (size_t i = 1; code == KL_CLI_OK && i < h->files_n; i++) {
         const struct kl_cli_backup_file *file = &h->files[i];
@@ -265,7 +210,11 @@ int kl_cli_history_prune(struct kl_cli_history *h, uint64_t keep)
         if (!has_same_owner(file, made)) {
             unproven++;
         } else if (newest_first(file, made) < 0) {
-            warn_of_later(h, file->name);
+            kl_cli_warn(
+                h->cli,
+                "kluis backup run: warning: %s/%s is dated later than the new backup, so it is "
+                "kept and not counted for --keep\n",
+                h->dir, file->name);
         } else if (file->origin.scheduled || !made->origin.scheduled) {
             newer += newest_first(last, file) != 0;
             last = file;

@@ -20,7 +20,6 @@ struct kl_cli_history {
     const char *const *names;
     size_t names_n;
     struct kl_cli_origin origin; /* of the new backup */
-    uint64_t created_ms;         /* when the vault was created; 0 for cluster backups */
 
     /* kl_cli_history_add() sets these: the new backup, followed by the other files. */
     struct kl_cli_backup_file *files;
@@ -34,8 +33,7 @@ struct kl_cli_origin kl_cli_origin_of(const struct kluis_backup *backup, uint64_
 int kl_cli_history_add(struct kl_cli_history *h);
 /* Removes old backups after kl_cli_history_add(), and says how many files lack proof. */
 int kl_cli_history_prune(struct kl_cli_history *h, uint64_t keep);
-/* Reports the removal of a backup to the audit log, unless the node is too old for that. `vault` is
- * NULL for a backup of the cluster. */
+/* Reports the removal of a backup to the audit log. `vault` is NULL for a backup of the cluster. */
 enum kluis_status kl_cli_audit_removal(struct kl_cli *cli, const char *vault, const char *name);
 
 #endif

@@ -195,16 +195,8 @@ static int fetch_and_store(struct kl_cli *cli, const char *vault, const char *di
     enum kluis_status st;
     int code;
 
-    *path = NULL;
     request.with_file = true;
     st = ask_export(cli, vault, &request, 0, &r);
-    if (st == KLUIS_UNIMPLEMENTED) {
-        cli->shortfall =
-            kl_cli_complain(cli, vault == NULL ? KL_CLI_CONFLICT : KL_CLI_PARTIAL,
-                            "no recovery file was written, because a node runs an older "
-                            "release; keep a cluster backup until all nodes are upgraded");
-        return vault == NULL ? KL_CLI_CONFLICT : KL_CLI_OK;
-    }
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }

@@ -211,10 +211,7 @@ static int failed(const struct selection *s, const struct object *o, enum kluis_
     const struct kl_cli_cause cause = kl_cli_last_cause();
     const char *message = kl_cli_format(cli, "%s: %s", o->word, kluis_last_error());
 
-    if (st == KLUIS_UNIMPLEMENTED) {
-        message = "a node runs an earlier release, which cannot restore single objects; upgrade "
-                  "all nodes, or restore the whole vault under a new name";
-    } else if (st != KLUIS_NOT_ALLOWED && st != KLUIS_ALREADY_EXISTS && st != KLUIS_DELETED) {
+    if (st != KLUIS_NOT_ALLOWED && st != KLUIS_ALREADY_EXISTS && st != KLUIS_DELETED) {
         cli->failure = message;
         cli->failure_cause = cause;
         return kl_cli_failed(cli, st);

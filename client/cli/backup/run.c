@@ -315,29 +315,6 @@ static int add_to_history(const struct run *r, const char *path, struct kl_cli_h
     return kl_cli_history_add(h);
 }
 
-/* Returns the creation time of a new backup's vault, or 0 if it is unknown. Earlier releases do not
- * report it with the backup, so it takes another request. */
-static uint64_t creation_of(const struct run *r, const struct kluis_backup *backup)
-{
-    struct kluis_vault *vault = NULL;
-    uint64_t created_ms = backup->vault_created_ms;
-
-    if (created_ms == 0 && r->cli->args.given[KL_OPT_KEEP] &&
-        kluis_vault_get(r->cli->client, backup->vault, 0, &vault) == KLUIS_OK &&
-        vault->created_ms <= backup->time_ms) {
-        created_ms = vault->created_ms;
-    }
-    kluis_vault_free(vault);
-    if (created_ms == 0 && r->cli->args.given[KL_OPT_KEEP]) {
-        kl_cli_fall_short(
-            r->cli,
-            "old backups of %s were not removed, because the vault's creation time is "
-            "unknown; upgrade the cluster or grant vaults/get",
-            backup->vault);
-    }
-    return created_ms;
-}
-
 /* ---- one vault ---- */
 
 static bool show(void *arg, uint64_t objects, uint64_t versions, uint64_t bytes)
@@ -352,13 +329,12 @@ static bool show(void *arg, uint64_t objects, uint64_t versions, uint64_t bytes)
 
 /*
  * Renames a new backup to its final name. Old backups are removed only after the recovery file has
- * been updated with the new backup's key, and only if the vault's creation time is known.
+ * been updated with the new backup's key.
  */
 static int finish(const struct run *r, const char *path, const struct kluis_backup *backup)
 {
     struct kl_cli_history history = {.subject = backup->vault,
-                                     .origin = kl_cli_origin_of(backup, keep_of(r)),
-                                     .created_ms = creation_of(r, backup)};
+                                     .origin = kl_cli_origin_of(backup, keep_of(r))};
     int code, added;
 
     list_history(r, &history);
@@ -371,9 +347,7 @@ static int finish(const struct run *r, const char *path, const struct kluis_back
     added = add_to_history(r, path, &history);
     code = kl_cli_recovery_beside(r->cli, backup->vault, path);
     code = added == KL_CLI_OK ? code : added;
-    return code == KL_CLI_OK && keep_of(r) != 0 && history.created_ms != 0
-               ? kl_cli_history_prune(&history, keep_of(r))
-               : code;
+    return code == KL_CLI_OK && keep_of(r) != 0 ? kl_cli_history_prune(&history, keep_of(r)) : code;
 }
 
 /* Gives its final name to a complete backup that a killed run has left. It may be from another
@@ -600,15 +574,12 @@ static int back_up_all(struct run *r, json_t *names)
     return code == KL_CLI_OK && r->partial ? KL_CLI_PARTIAL : code;
 }
 
-/* Handles --recovery-only, using the permission to back up the first vault. If a node's release is
- * too old to export the file, this fails, although a normal backup run would succeed. */
+/* Handles --recovery-only, using the permission to back up the first vault. */
 static int keep_recovery_only(const struct run *r, json_t *names)
 {
     const char *path = NULL;
-    const int code =
-        kl_cli_recovery_keep(r->cli, json_string_value(json_array_get(names, 0)), r->dir, &path);
 
-    return code == KL_CLI_OK && path == NULL ? KL_CLI_CONFLICT : code;
+    return kl_cli_recovery_keep(r->cli, json_string_value(json_array_get(names, 0)), r->dir, &path);
 }
 
 /* Handles --cluster. A recovery file that cannot be replaced stops the run before the backup.
@@ -619,7 +590,7 @@ static int back_up_cluster(const struct run *r)
     const char *recovery = NULL;
     const char *made = NULL;
     const char *stem;
-    struct kl_cli_history history = {.created_ms = 0};
+    struct kl_cli_history history = {};
     int code = kl_cli_recovery_keep(cli, NULL, r->dir, &recovery);
 
     if (code != KL_CLI_OK) {

@@ -512,10 +512,6 @@ static enum kl_status cancel(const struct reading *r, const char *vault)
     message.head = kl_pb_bytes(r->head, sizeof r->head);
     message.cancel = true;
     st = kl_ask(r->client, &ask, &message, &answer);
-    if (st == KL_OK && ((const Kluis__V1__BackupRestoreResponse *)answer)->next != 0) {
-        kl_client_explain("the leader runs an earlier release, which cannot cancel a restore");
-        st = KL_UNIMPLEMENTED;
-    }
     kl_pb_wipe_free(answer, &kl_pb_allocator);
     return st == KL_VAULT_NOT_FOUND ? KL_OK : st;
 }

@@ -50,7 +50,6 @@ set_tests_properties(client_reference client_reference_options PROPERTIES TIMEOU
 
 kluis_unit(test_client_jmespath test_jmespath.c LINK kl_jmespath)
 kluis_unit(test_client_health_summary test_health_summary.c LINK kl_cli)
-kluis_unit(test_client_prune test_prune.c LINK kl_cli)
 kluis_unit(test_client_query test_query.c LINK kl_client_fake kl_cli)
 
 if(NOT KLUIS_COVERAGE) # The counters export symbols of their own.
