@@ -17,7 +17,7 @@
 #include <unistd.h>
 
 #define BLANKS " \t\r"
-/* Prefix of the vault line. Older libraries reject that key, but read this as a comment. */
+/* In profiles that releases up to 0.19 wrote, the vault line has this prefix. */
 #define MARK "#+ "
 
 static const char *const keys[] = {"vault", "output", "endpoint", "ca_file", "token_file"};
@@ -123,8 +123,7 @@ static void add_wanted(struct kl_cli *cli, size_t k, const char *value, const ch
         const char *quote = value[0] != '#' && strstr(value, " #") == NULL ? ""
                             : strchr(value, '"') == NULL                   ? "\""
                                                                            : "'";
-        const char *line = kl_cli_format(cli, "%s%s = %s%s%s\n", k == VAULT ? MARK : "", keys[k],
-                                         quote, value, quote);
+        const char *line = kl_cli_format(cli, "%s = %s%s%s\n", keys[k], quote, value, quote);
 
         kl_cli_add(out, line, strlen(line));
         now[k] = value;

@@ -8,13 +8,12 @@
  * file has such lines with the keys endpoint, name, expires and token. Its token is sent only to its
  * own endpoints.
  *
- * The env file of a cluster sets KLUIS_TOKEN_FILE, which scripts and earlier releases read, and
+ * The env file of a cluster sets KLUIS_TOKEN_FILE, which scripts read, and
  * sets KLUIS_TOKEN_FALLBACK to the same text. While both are equal, the token file yields to a
  * service and to any saved login. The env file writes the path as DIR/./NAME, so that a script that
  * sets KLUIS_TOKEN_FILE to the same file still overrides them.
  *
- * Earlier releases reject unknown keys and may share the profile. The vault line may therefore
- * start with "#+ ", which they read as a comment.
+ * In profiles that releases up to 0.19 wrote, the vault line starts with "#+ ". It is no comment.
  */
 #include "client/lib/settings.h"
 

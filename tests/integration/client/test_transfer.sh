@@ -17,7 +17,11 @@ kluis configure --defaults vault=team output=
 refused 2 'vault has an invalid name' kluis configure --defaults output=json vault=a_b
 refused 2 'one line' kluis configure --defaults endpoint=$'a\nvault = evil'
 refused 2 'KEY=VALUE' kluis configure --defaults vault
-is $'#+ vault = team\n# mine' cat .config/kluis/profile # an older library reads the "#+" line as a comment
+is $'vault = team\n# mine' cat .config/kluis/profile
+printf '%s\n' '#+ vault = old' '# mine' >of-0.19
+refused 3 'old is the default vault' kluis secret list --profile of-0.19
+kluis configure --profile of-0.19 --defaults vault=team
+is $'vault = team\n# mine' cat of-0.19
 printf '%s\n' 'vault = other' '#vault = team' '#+ output = wrong' '#+ later = 1' '#+---+' >by-hand
 refused 3 'other is the default vault' kluis secret list --profile by-hand
 is $'vault\tother' kluis configure --profile by-hand -o tsv
