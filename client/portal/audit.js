@@ -85,10 +85,6 @@ export async function auditPage(vault) {
   }
   async function* pages() {
     for await (const page of vaultHost(vault).pages(pathOf(query))) {
-      if (query && !page.filtered) {
-        throw new Error('The node runs a release that cannot search audit records. ' +
-          'Finish the upgrade, or choose Clear search.');
-      }
       page.missing.map(gapOf).forEach(warn);
       yield page;
     }

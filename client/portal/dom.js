@@ -160,8 +160,7 @@ export function keptFilter(label) {
 //
 //   words    item => searchable text. The list then has a filter, whose words must all occur.
 //   tags     item => its tags, which the filter then finds as they are displayed, or as name=value
-//   search   words => pages from the server. An older node returns all items, so the filter is
-//            applied to these pages too.
+//   search   words => pages from the server, to which the filter is applied too
 //   tools    shown items => content above the table
 export async function listing({ label, pages, columns, words, tags, search, tools, empty }) {
   const kept = keptFilter(label);

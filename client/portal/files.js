@@ -102,7 +102,7 @@ export async function readKey(file) {
   }
   // The API ignores these members. Beside key_ops, `use` adds nothing.
   const lost = ['exp', 'nbf', 'revoked', 'x5c', ...(key.key_ops ? [] : ['use'])].find((name) => key[name]);
-  if (lost) throw new Error(`File: the member ${lost} of ${file.name} would not be stored. ` +
-    'Remove it, and give the operations as key_ops.');
+  const advice = lost === 'use' ? 'Remove it, and give the operations as key_ops.' : 'Remove it.';
+  if (lost) throw new Error(`File: the member ${lost} of ${file.name} would not be stored. ${advice}`);
   return key;
 }

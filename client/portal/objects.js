@@ -232,7 +232,7 @@ async function* newestFirst(host, path) {
     }
   } catch (error) {
     if (error.status !== 501) throw error;
-    // The server cannot order versions that early releases wrote, so sort those by creation date here.
+    // The server cannot order versions that were stored below feature level 3, so sort those by creation date here.
     const rest = (await host.all(path)).filter((version) => !seen.has(idOf(version)));
     yield { value: rest.sort((a, b) => b.attributes.created - a.attributes.created) };
   }
@@ -261,9 +261,6 @@ function explainRollback(error) {
   if (error.status === 412) {
     error.message = 'The secret has changed since this page was loaded, so nothing was written. ' +
       'Choose Cancel and Refresh, and check its versions.';
-  } else if (error.code === 'NotFound') {
-    error.message = 'The node runs a release that cannot roll back from the portal. ' +
-      'Finish the upgrade, or use kluis secret rollback.';
   }
   throw error;
 }

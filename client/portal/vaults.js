@@ -171,7 +171,6 @@ function scheduleOf({ everySeconds, keep }) {
 }
 
 function backupFacts({ lastBackup, backupSchedule: schedule }) {
-  if (lastBackup === undefined) return {}; // A node of an older release does not report backups.
   const isLate = Date.parse(schedule?.next) + BACKUP_LATE_MS < Date.now();
   return {
     'Last backup': time(lastBackup) ?? ['None', remark('Cluster backups and the archive are not counted here.')],
@@ -184,7 +183,7 @@ function backupFacts({ lastBackup, backupSchedule: schedule }) {
 function mirrorState({ mirrorConnected, mirrorLagEntries: lag }) {
   const behind = lag > 0 && badge(`${count(lag, 'entry', 'entries')} behind`, 'warn');
   if (mirrorConnected === false) return [badge('Not connected', 'bad'), ' ', behind];
-  return behind || (mirrorConnected && badge('Up to date', 'good')); // A node of an older release does not report the connection.
+  return behind || (mirrorConnected && badge('Up to date', 'good')); // A node of release 0.19 does not report the connection.
 }
 
 export async function overviewPage(name) {

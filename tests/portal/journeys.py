@@ -256,10 +256,6 @@ class Journeys:
         kluis(f"backup run --directory backups-{b.width} {self.vault}")
         b.click("Refresh")
         assert re.search(r"Last backup\n\w+ \d+, \d{4}", b.text()) and "Failed" not in b.text()
-        b.evaluate("probe.omit = ['lastBackup', 'backupSchedule']")
-        b.click("Refresh")
-        assert "Retention" in b.text() and "Last backup" not in b.text()
-        b.evaluate("probe.omit = null")
 
     def download_and_restore_backups(self, b):
         objects = ("secret", "db"), ("key", "signing"), ("certificate", "web")
@@ -411,14 +407,6 @@ class Journeys:
         assert first_column(b) == [f"item-{i}" for i in range(4970, 4980)]
         kluis("secret recover --vault-name large --name item-4997")
 
-    def search_on_a_node_that_ignores_the_text(self, b):
-        b.click("Vaults", "archive")
-        b.evaluate("probe.rename = ['search=', 'unknown=']")
-        b.fill({"Filter secrets": "old-109"})
-        assert first_column(b) == ["old-109"] and "unknown=" in str(b.requests)
-        b.evaluate("probe.rename = null")
-        b.fill({"Filter secrets": ""})
-
     def recover_several_objects(self, b):
         names = [f"item-{i:04}" for i in range(10, 21)]
         for name in names:
@@ -466,10 +454,6 @@ class Journeys:
         b.press("Enter")
         b.sees("This version has expired")
         b.look("roll-back")
-        b.evaluate("probe.rename = ['/rollback', '/unknown']")
-        b.click("Roll back")
-        b.sees("Finish the upgrade")
-        b.evaluate("probe.rename = null")
         kluis(f"secret set {secret} --value meanwhile")
         b.click("Roll back")
         b.sees("has changed since this page was loaded")
@@ -765,11 +749,6 @@ class Journeys:
         assert records
         assert [row[1:3] for row in b.rows()] == [[r["operation"], "db"] for r in records]
         submit(b, "Search", {"Principal": "O'Neil and co"}, "Search", "No audit record matches")
-        # A list of keys lacks the member "filtered", like the records from an older node.
-        b.evaluate("probe.rename = ['/auditrecords', '/keys']")
-        b.click("Refresh")
-        b.sees("cannot search audit records")
-        b.evaluate("probe.rename = null")
         b.click("Clear search")
         b.sees("afterwards")
 

@@ -30,28 +30,21 @@
   }
 
   // While `held` is an array, responses are queued in it until the test releases them.
-  // `rename` holds a text and its replacement in URLs. The node then meets an unknown parameter or
-  // route, as a node of an older release does. `omit` lists members that such a node does not send.
   // `reword` holds a text and its replacement in responses.
   // `lose` is a method whose responses are lost. The pauses between the retries are then skipped.
   const fetchNow = fetch;
   const setTimeoutNow = setTimeout;
   window.setTimeout = (work, ms) => setTimeoutNow(work, probe.lose && ms <= 4000 ? Math.min(ms, 5) : ms);
   window.fetch = async (url, options) => {
-    const target = probe.rename ? String(url).replace(...probe.rename) : url;
-    const response = await fetchNow(target, options);
+    const response = await fetchNow(url, options);
     if (probe.lose && options?.method === probe.lose) throw new TypeError('Failed to fetch');
     if (probe.held) await new Promise((resolve) => probe.held.push(resolve));
     if (probe.reword) return new Response((await response.text()).replace(...probe.reword), response);
-    if (!probe.omit) return response;
-    const body = JSON.stringify(await response.json(), (name, value) => (probe.omit.includes(name) ? undefined : value));
-    return new Response(body, response);
+    return response;
   };
 
   window.probe = {
     held: null,
-    rename: null,
-    omit: null,
     reword: null,
     lose: null,
 

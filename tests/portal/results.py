@@ -321,7 +321,11 @@ class Results:
         Path("signs.json").write_text('{"kty": "oct", "k": "AAAA", "use": "sig"}')
         b.fill({"File": "signs.json"})
         b.click("Import")
-        b.sees("the member use of signs.json would not be stored")
+        b.sees("the member use of signs.json would not be stored. Remove it, and give the operations as key_ops.")
+        Path("dated.json").write_text('{"kty": "oct", "k": "AAAA", "exp": 1}')
+        b.fill({"File": "dated.json"})
+        b.click("Import")
+        b.sees("the member exp of dated.json would not be stored. Remove it.")
         run("openssl", *"pkey -in leaf.key -outform der -out leaf.der".split())
         path = b"/certificates/WildcardContoso/0123456789abcdef0123456789abcdef/Current"
         for n, (rest, outcome) in enumerate(((Path("leaf.der").read_bytes(), "holds binary data"),
