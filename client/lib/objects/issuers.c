@@ -1,9 +1,6 @@
 /* Implements the public functions for a vault's certificate contacts and certificate issuers. */
 #include "client/lib/results.h"
 
-#include <string.h>
-#include <strings.h>
-
 #define CONTACTS_MAX 50 /* the nodes' limit for a vault's contacts and an issuer's administrators */
 
 /* ---------------------------------------------------------------- contacts */
@@ -213,37 +210,6 @@ static Kluis__V1__Administrator admin_message(const struct kluis_issuer_admin *f
     return to;
 }
 
-/* Sends a request with the settings of the provider Kluis. Nodes of earlier releases ignore them:
- * they refuse a new issuer, because the provider is left out, and answer an update without a CA. */
-static enum kluis_status put_authority(struct kluis_client *client, const struct kl_ask *ask,
-                                       const struct kluis_issuer_authority *authority,
-                                       Kluis__V1__IssuerSetRequest *message,
-                                       struct kluis_issuer **out)
-{
-    Kluis__V1__IssuerSetResponse *r;
-    ProtobufCMessage *response = NULL;
-    enum kl_status st = kl_texts_in(authority->dns_names, authority->dns_names_n, "dns_names",
-                                    &message->dns_names, &message->n_dns_names);
-
-    message->ca = kl_pb_text_or_empty(authority->ca);
-    message->max_lifetime = kl_pb_text_or_empty(authority->max_lifetime);
-    if (message->ca[0] != '\0' && strcasecmp(message->provider, "Kluis") == 0) {
-        message->provider = kl_pb_text("");
-    }
-    st = st == KL_OK ? kl_ask(client, ask, message, &response) : st;
-    r = (Kluis__V1__IssuerSetResponse *)response;
-    if (st == KL_OK ? r->issuer != NULL && r->issuer->ca[0] == '\0'
-                    : message->ca[0] != '\0' && message->provider[0] == '\0' &&
-                          strcmp(kl_failure_last()->field, "provider") == 0) {
-        kl_client_explain("the vault's leader runs a release without the provider Kluis; upgrade "
-                          "every node and run kluis cluster upgrade");
-        st = KL_UNIMPLEMENTED;
-    }
-    st = st == KL_OK && out != NULL ? issuer_take(&r->issuer, out) : st;
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
-}
-
 static enum kluis_status put_issuer(struct kluis_client *client, enum kl_status st,
                                     Kluis__V1__IssuerSetRequest *message,
                                     const struct kluis_issuer_admin *admins, size_t n,
@@ -266,10 +232,11 @@ static enum kluis_status put_issuer(struct kluis_client *client, enum kl_status 
     }
     message->administrators = list;
     message->n_administrators = n;
-    if (st == KL_OK && authority != NULL &&
-        (kl_pb_text_or_empty(authority->ca)[0] != '\0' || authority->dns_names_n != 0 ||
-         kl_pb_text_or_empty(authority->max_lifetime)[0] != '\0')) {
-        return put_authority(client, &ask, authority, message, out);
+    if (st == KL_OK && authority != NULL) {
+        message->ca = kl_pb_text_or_empty(authority->ca);
+        message->max_lifetime = kl_pb_text_or_empty(authority->max_lifetime);
+        st = kl_texts_in(authority->dns_names, authority->dns_names_n, "dns_names",
+                         &message->dns_names, &message->n_dns_names);
     }
     return issuer_call(client, &ask, st, message, out);
 }

@@ -1,8 +1,7 @@
 /*
- * Finds the newest versions of a secret. If the node can list versions newest first, only the first
- * pages are read. An older node cannot, and neither can any node for versions from before feature
- * level 3. In that case all pages are read and sorted, keeping only as many versions as were
- * requested.
+ * Finds the newest versions of a secret. Normally the node lists versions newest first, and only
+ * the first pages are read. Versions that were stored before feature level 3 have no order. For
+ * them, all pages are read and sorted, keeping only as many versions as were requested.
  */
 #include "client/lib/client.h"
 #include "client/lib/objects/objects.h"
@@ -81,9 +80,6 @@ static enum kl_status read_page(struct search *s)
                             &kluis__v1__secret_list_versions_response__descriptor, &response);
     }
     page = (const Kluis__V1__SecretListVersionsResponse *)response;
-    if (st == KL_OK && s->newest_first && !page->newest_first) {
-        st = KL_UNIMPLEMENTED; /* An older node ignored newest_first. */
-    }
     if (st == KL_OK) {
         st = take_page(s, page);
     }
@@ -103,8 +99,8 @@ static enum kl_status read_pages(struct search *s)
     return st;
 }
 
-/* Returns true if the search must restart unsorted: the node cannot sort, or a node that took over
- * in the middle of the list rejected the page token. */
+/* Returns true if the search must restart unsorted: the versions have no stored order, or the
+ * version that the page token names has been purged. */
 static bool without_order(const struct search *s, enum kl_status st)
 {
     return s->newest_first &&

@@ -296,7 +296,7 @@ static void follow_hint(struct kluis_client *client, struct kl_call *call, int e
         if (client->endpoints[to].missed && !reply->can_forward && call->pinned < 0) {
             kl_failure_format(&call->failure, KL_NOT_LEADER, KL_REASON_LEADER_UNREACHABLE,
                               "the leader at %s cannot be reached, and the node at %s does not "
-                              "forward calls because it is a witness or runs an older release",
+                              "forward calls, for example because it is a witness",
                               hint->address, client->endpoints[endpoint].address);
         }
     }

@@ -160,16 +160,11 @@ void kl_reply_text(const Kluis__V1__Reply *reply, char *out, size_t out_len)
 
 void kl_reply_failure(const Kluis__V1__Reply *reply, struct kl_failure *out)
 {
-    const char *reason = reply->reason;
-
     out->status = kl_reply_status(reply);
     out->outcome_unknown = false;
     out->emergency = reply->emergency;
     out->age_ms = reply->age_ms;
     kl_reply_text(reply, out->text, sizeof out->text);
-    if (reason[0] == '\0') { /* Nodes of older releases send no reason code. */
-        reason = kl_reason_name(out->status, kl_reason_of_reply(out->status, "", out->text));
-    }
     if (reply->emergency) {
         const size_t n = strlen(out->text);
 
@@ -177,7 +172,7 @@ void kl_reply_failure(const Kluis__V1__Reply *reply, struct kl_failure *out)
                        " (emergency read: the node has no leader, and its data may be %llu s old)",
                        (unsigned long long)(reply->age_ms / 1000 + 1));
     }
-    (void)snprintf(out->reason, sizeof out->reason, "%s", reason);
+    (void)snprintf(out->reason, sizeof out->reason, "%s", reply->reason);
     (void)snprintf(out->field, sizeof out->field, "%s",
                    reply->n_fields == 0 ? "" : reply->fields[0]->field);
 }

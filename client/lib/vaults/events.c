@@ -12,7 +12,7 @@
 
 static_assert(KLUIS_EVENT_FILTERS_MAX == KL_EVENT_FILTERS_MAX, "the public limit must match");
 
-enum { POLL_MS = 1000 }; /* The pause between calls to a node that does not wait. */
+enum { POLL_MS = 1000 }; /* The pause after a stale read, for which a node does not wait. */
 
 struct result {
     struct kluis_events events;
@@ -24,25 +24,11 @@ void kluis_events_free(struct kluis_events *events)
     kl_result_free(events);
 }
 
-static bool is_selected(const Kluis__V1__EventListRequest *request, const Kluis__V1__Event *event)
-{
-    bool selected = request->n_filters == 0;
-
-    for (size_t i = 0; !selected && i < request->n_filters; i++) {
-        selected = kl_event_selected(request->filters[i]->kind, request->filters[i]->name,
-                                     event->type, event->kind, event->name);
-    }
-    return selected;
-}
-
-/* Converts a response. It applies the request's filters, which nodes of earlier releases ignore. */
-static enum kl_status take(const Kluis__V1__EventListRequest *request, ProtobufCMessage **message,
-                           struct kluis_events **out)
+static enum kl_status take(ProtobufCMessage **message, struct kluis_events **out)
 {
     const Kluis__V1__EventListResponse *r = (const Kluis__V1__EventListResponse *)*message;
     struct result *result =
         kl_result_new(sizeof *result + r->n_events * sizeof result->items[0], message);
-    size_t n = 0;
 
     if (result == NULL) {
         return KL_NO_MEMORY;
@@ -50,10 +36,7 @@ static enum kl_status take(const Kluis__V1__EventListRequest *request, ProtobufC
     for (size_t i = 0; i < r->n_events; i++) {
         const Kluis__V1__Event *from = r->events[i];
 
-        if (!r->waited && !is_selected(request, from)) {
-            continue;
-        }
-        result->items[n++] = (struct kluis_event){
+        result->items[i] = (struct kluis_event){
             .position = from->position,
             .time_ms = from->time_ms,
             .type = from->type,
@@ -64,7 +47,7 @@ static enum kl_status take(const Kluis__V1__EventListRequest *request, ProtobufC
             .expires_s = from->expires_s,
         };
     }
-    result->events = (struct kluis_events){result->items, n, r->position, r->more};
+    result->events = (struct kluis_events){result->items, r->n_events, r->position, r->more};
     *out = &result->events;
     return KL_OK;
 }
@@ -81,7 +64,7 @@ static enum kl_status ask(struct kluis_client *client, Kluis__V1__EventListReque
         message->vault = kl_pb_text(vault);
         st = kl_ask(client, &ask, message, &response);
     }
-    st = st == KL_OK ? take(message, &response, out) : st;
+    st = st == KL_OK ? take(&response, out) : st;
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return st;
 }
@@ -135,7 +118,7 @@ enum kl_status kl_events_check_filters(const struct kluis_event_filter *filters,
 
 enum kl_status kl_events_request(const struct kluis_client *client, const char *vault,
                                  const struct kluis_event_wait *wait, uint32_t timeout_ms,
-                                 struct kl_request *request, ProtobufCMessage **asked)
+                                 struct kl_request *request)
 {
     Kluis__V1__EventListRequest message = KLUIS__V1__EVENT_LIST_REQUEST__INIT;
     Kluis__V1__EventFilter filters[KL_EVENT_FILTERS_MAX];
@@ -162,17 +145,14 @@ enum kl_status kl_events_request(const struct kluis_client *client, const char *
     request->waits = message.wait_ms != 0;
     kl_route_key('s', vault, request->key);
     st = kl_request_pack(request, &message, KL_CLIENT_REQUEST_MAX);
-    if (st == KL_OK) {
-        st = kl_message_unpack(message.base.descriptor, kl_buf_bytes(&request->payload), asked);
-    }
     if (st != KL_OK) {
         kl_buf_wipe(&request->payload);
     }
     return st;
 }
 
-enum kl_status kl_events_page(const ProtobufCMessage *asked, const Kluis__V1__Reply *reply,
-                              struct kluis_events **out, uint32_t *pause_ms)
+enum kl_status kl_events_page(const Kluis__V1__Reply *reply, struct kluis_events **out,
+                              uint32_t *pause_ms)
 {
     ProtobufCMessage *response = NULL;
     enum kl_status st =
@@ -180,7 +160,7 @@ enum kl_status kl_events_page(const ProtobufCMessage *asked, const Kluis__V1__Re
                           kl_bytes_of(reply->payload.data, reply->payload.len), &response);
     const bool waited = st == KL_OK && ((const Kluis__V1__EventListResponse *)response)->waited;
 
-    st = st == KL_OK ? take((const Kluis__V1__EventListRequest *)asked, &response, out) : st;
+    st = st == KL_OK ? take(&response, out) : st;
     *pause_ms = st == KL_OK && !waited && (*out)->n == 0 && !(*out)->more ? POLL_MS : 0;
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return st;
@@ -278,7 +258,6 @@ static enum kl_status run(struct kluis_client *client, struct kl_request *reques
     return st;
 }
 
-/* Checks the fields that a node of an earlier release would ignore. */
 static enum kl_status check_wait(const struct kluis_event_wait *wait)
 {
     if (!kl_client_may_block()) {
@@ -298,15 +277,14 @@ static enum kl_status wait_for(struct kluis_client *client, const char *vault,
                                struct kluis_events **out)
 {
     struct kl_request request = {0};
-    ProtobufCMessage *asked = NULL;
     Kluis__V1__Reply *reply = NULL;
     struct kluis_events *page = NULL;
     uint32_t pause_ms = 0;
     enum kl_status st = sleep_on(-1, wait->stop_fd, 0);
 
-    st = st == KL_OK ? kl_events_request(client, vault, wait, timeout_ms, &request, &asked) : st;
+    st = st == KL_OK ? kl_events_request(client, vault, wait, timeout_ms, &request) : st;
     st = st == KL_OK ? run(client, &request, wait->stop_fd, &reply) : st;
-    st = st == KL_OK ? kl_events_page(asked, reply, &page, &pause_ms) : st;
+    st = st == KL_OK ? kl_events_page(reply, &page, &pause_ms) : st;
     if (st == KL_OK && pause_ms != 0) {
         const uint32_t wait_ms = request.waits ? wait->wait_ms : 0;
 
@@ -318,7 +296,6 @@ static enum kl_status wait_for(struct kluis_client *client, const char *vault,
         kluis_events_free(page);
     }
     kl_reply_free(reply);
-    kl_pb_wipe_free(asked, &kl_pb_allocator);
     kl_buf_wipe(&request.payload);
     return st;
 }

@@ -30,12 +30,12 @@ struct kl_follower {
     uint64_t due_us;             /* the earliest time of the next call */
     uint64_t refilter_us;        /* the earliest time of a call with new filters */
     uint32_t failures;           /* consecutive failed calls */
-    ProtobufCMessage *asked;     /* the request of the call in progress, or NULL */
-    struct kl_call *call;        /* that call while it is known to be unfinished, or NULL */
-    bool refilter;               /* The filters have changed since the last call started. */
-    bool cancelled;              /* The follower has cancelled the call in progress. */
-    bool cut_off;                /* The last call did not reach a leader. */
-    bool reporting;              /* The watch's notice is queued or running. */
+    struct kl_call *call; /* the call in progress while it is known to be unfinished, or NULL */
+    bool calling;         /* A call has started, and call_ended() has not run yet. */
+    bool refilter;        /* The filters have changed since the last call started. */
+    bool cancelled;       /* The follower has cancelled the call in progress. */
+    bool cut_off;         /* The last call did not reach a leader. */
+    bool reporting;       /* The watch's notice is queued or running. */
     bool stopped;
     char vault[];
 };
@@ -87,7 +87,6 @@ static void follower_free(struct kl_follower *f)
         kluis_events_free(f->watch->page);
         kl_free(f->watch);
     }
-    kl_pb_wipe_free(f->asked, &kl_pb_allocator);
     kl_free(f);
 }
 
@@ -197,9 +196,8 @@ static void call_ended(void *arg, enum kl_status st, Kluis__V1__Reply *reply,
     uint32_t pause_ms = 0;
 
     (void)pthread_mutex_lock(&client->lock);
-    st = st == KL_OK ? kl_events_page(f->asked, reply, &page, &pause_ms) : st;
-    kl_pb_wipe_free(f->asked, &kl_pb_allocator);
-    f->asked = NULL;
+    st = st == KL_OK ? kl_events_page(reply, &page, &pause_ms) : st;
+    f->calling = false;
     f->call = NULL;
     if (!f->stopped && !f->cancelled && !client->closing) {
         if (st == KL_OK) {
@@ -258,7 +256,8 @@ static void start_call(struct kl_follower *f)
         return;
     }
     kl_failure_clear();
-    st = kl_events_request(client, f->vault, &wait, 0, &request, &f->asked);
+    f->calling = true;
+    st = kl_events_request(client, f->vault, &wait, 0, &request);
     (void)pthread_mutex_unlock(&client->lock);
     st = st == KL_OK ? kl_call_start(client, &request, call_ended, f) : st;
     if (st != KL_OK) {
@@ -303,7 +302,7 @@ bool kl_follow_on_timer(struct kluis_client *client, uint64_t *next_us)
             cancel_call(f);
             return true;
         }
-        if (f->asked != NULL || f->reporting) {
+        if (f->calling || f->reporting) {
             continue;
         }
         if (f->stopped) {

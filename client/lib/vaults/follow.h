@@ -1,6 +1,6 @@
 /*
  * Declares the follower of an event feed, which the cache and kluis_watch_start() share. It keeps
- * the position, replaces a lost one, pauses after failures, and polls nodes that do not wait.
+ * the position, replaces a lost one, pauses after failures, and polls if it gets stale reads.
  *
  * The client's timer thread starts a follower's calls. Unless a comment says otherwise, the caller
  * of each function holds the client's lock, and so does the follower when it calls its owner.
@@ -55,16 +55,13 @@ struct kl_call *kl_call_find(const struct kluis_client *client, const void *arg)
 /* Validates the filters of a wait. Records a failure for kluis_last_error(). */
 KL_MUST_USE enum kl_status kl_events_check_filters(const struct kluis_event_filter *filters,
                                                    size_t n);
-/* Builds the request for a wait, and a copy of its message for kl_events_page(). Free *asked with
- * kl_pb_wipe_free(). */
+/* Builds the request for a wait. */
 KL_MUST_USE enum kl_status kl_events_request(const struct kluis_client *client, const char *vault,
                                              const struct kluis_event_wait *wait,
-                                             uint32_t timeout_ms, struct kl_request *request,
-                                             ProtobufCMessage **asked);
+                                             uint32_t timeout_ms, struct kl_request *request);
 /* Converts the reply to that request. Sets *pause_ms to the pause before the next call, which is 0
- * unless the node does not wait for events. */
-KL_MUST_USE enum kl_status kl_events_page(const ProtobufCMessage *asked,
-                                          const Kluis__V1__Reply *reply, struct kluis_events **out,
+ * unless the read was stale, so that the node could not wait for events. */
+KL_MUST_USE enum kl_status kl_events_page(const Kluis__V1__Reply *reply, struct kluis_events **out,
                                           uint32_t *pause_ms);
 
 #endif

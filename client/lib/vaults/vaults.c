@@ -10,9 +10,6 @@ static enum kl_status run_vault(struct kluis_client *client, struct kl_request *
     enum kl_status st =
         kl_request_run(client, request, &kluis__v1__vault_get_response__descriptor, &response);
 
-    if (st == KL_UNIMPLEMENTED && kl_method_has(request->method, KL_METHOD_SETS_FIREWALL)) {
-        kl_client_explain("a firewall needs feature level 13; upgrade all nodes first");
-    }
     if (st == KL_OK && out != NULL) {
         const Kluis__V1__Vault *vault = ((Kluis__V1__VaultGetResponse *)response)->vault;
 

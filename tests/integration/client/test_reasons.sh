@@ -1,18 +1,13 @@
 #!/usr/bin/env bash
 # test_reasons.sh KLUISD KLUIS: provokes real errors and checks the reason code that the command
-# reports for each. It also checks that each message holds the fragment that older clients look for,
-# so that the node does not have to append it.
+# reports for each.
 set -eu
-table=$(realpath "$(dirname "$0")/../../../common/reason.def")
 . "$(dirname "$0")/node.sh"
 
 # because REASON COMMAND...: checks that the kluis command fails with this reason.
 because() {
-    local fragment
     ! kluis "${@:2}" -o json >/dev/null 2>error || fail "${*:2}: succeeded"
     [ "$(tail -n 1 error | jq -r .error.reason)" = "$1" ] || fail "${*:2}: not $1: $(cat error)"
-    fragment=$(sed -n "s/^KL_REASON($1, [A-Z_]*, \"\\(.*\\)\")\$/\\1/p" "$table")
-    ! grep -qF -- " ($fragment)" error || fail "${*:2}: the message lacks its fragment: $(cat error)"
 }
 
 kluis vault create -n team -o none

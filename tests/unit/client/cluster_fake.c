@@ -93,8 +93,8 @@ static void answer(struct fake_call *call)
     struct cluster_fake *c = call->node->arg;
 
     if (c->disabled) {
-        fake_field(call, KL_UNAUTHENTICATED, "authorization",
-                   "the principal is disabled or was deleted");
+        fake_reason_field(call, KL_UNAUTHENTICATED, "PRINCIPAL_DISABLED", "authorization",
+                          "the principal is disabled or was deleted");
     } else if (strncmp(call->call->method, "/kluis.v1.Identity/", 19) != 0) {
         serve(call, c);
     } else if (call->call->consistency == KLUIS__V1__CONSISTENCY__STALE) {

@@ -332,6 +332,7 @@ static Kluis__V1__Reply reply_of(enum kl_status status)
 
     r.code = kl_status_info(status)->rpc_code;
     r.status = name.out;
+    r.reason = status == KL_OK ? r.reason : name.out;
     r.message = text.out;
     return r;
 }
@@ -361,16 +362,19 @@ void fake_status(struct fake_call *c, enum kl_status status)
 
 void fake_field(struct fake_call *c, enum kl_status status, const char *field, const char *limit)
 {
+    fake_reason_field(c, status, kl_status_name(status), field, limit);
+}
+
+void fake_reason_field(struct fake_call *c, enum kl_status status, const char *reason,
+                       const char *field, const char *limit)
+{
     Kluis__V1__Reply r = reply_of(status);
     Kluis__V1__FieldError f = KLUIS__V1__FIELD_ERROR__INIT;
     Kluis__V1__FieldError *fields[1] = {&f};
-    union {
-        const char *in;
-        char *out;
-    } name = {field}, text = {limit};
 
-    f.field = name.out;
-    f.limit = text.out;
+    f.field = kl_pb_text(field);
+    f.limit = kl_pb_text(limit);
+    r.reason = kl_pb_text(reason);
     r.fields = fields;
     r.n_fields = 1;
     reply(c, &r);

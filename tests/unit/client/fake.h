@@ -88,7 +88,9 @@ bool fake_cancels(struct fake *node, unsigned n);
 void fake_ok(struct fake_call *c, const void *message);
 void fake_status(struct fake_call *c, enum kl_status status);
 void fake_field(struct fake_call *c, enum kl_status status, const char *field, const char *limit);
-/* Fails the call with this reason code ("" as from an older release) and message. */
+void fake_reason_field(struct fake_call *c, enum kl_status status, const char *reason,
+                       const char *field, const char *limit);
+/* Fails the call with this reason code  and message. */
 void fake_reason(struct fake_call *c, enum kl_status status, const char *reason,
                  const char *message);
 void fake_retry_after(struct fake_call *c, enum kl_status status, uint32_t ms);

@@ -25,10 +25,9 @@ static void hold(struct fake_vault *v, struct vault_held held)
 
 /* ---------------------------------------------------------------- events */
 
-static bool selects(const struct fake_vault *v, const Kluis__V1__EventListRequest *r,
-                    unsigned secret)
+static bool selects(const Kluis__V1__EventListRequest *r, unsigned secret)
 {
-    bool selected = v->polls;
+    bool selected = false;
 
     for (size_t i = 0; i < r->n_filters; i++) {
         selected |= number_of(r->filters[i]->name) == secret;
@@ -62,7 +61,7 @@ static bool list_events(struct fake_vault *v, struct fake_call *c,
     size_t n = 0;
 
     for (; st == KL_OK && at < v->events_n && n < PAGE; at++) {
-        if (v->events[at].type != NULL && selects(v, r, v->events[at].secret)) {
+        if (v->events[at].type != NULL && selects(r, v->events[at].secret)) {
             (void)snprintf(names[n], NAME_SIZE, "S%u", v->events[at].secret);
             (void)snprintf(versions[n], VERSION_SIZE, "%032x", v->events[at].version);
             kluis__v1__event__init(&events[n]);

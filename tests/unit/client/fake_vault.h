@@ -38,7 +38,7 @@ struct fake_vault {
     atomic_int feed_status;      /* the result of every call for events, likewise */
     atomic_uint value_len;       /* pads the values with zeros to this length */
     atomic_bool holds_reads, holds_writes;
-    atomic_bool polls; /* The feed neither waits nor filters, as before feature level 15. */
+    atomic_bool polls; /* The feed does not wait, as in a stale read. */
     atomic_uint reads, feed_calls;
     atomic_uint waiting; /* the number of filters in the last call that waits; 0 after its reply */
 

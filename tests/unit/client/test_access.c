@@ -43,7 +43,8 @@ static void set_policy(struct fake_call *c, struct vault *v)
                    p->n_keys == 0 ? "-" : p->keys[0], p->n_secrets);
     if (v->faster != 0) {
         v->faster--;
-        fake_field(c, KL_NOT_ALLOWED, "revision", "somebody has changed it");
+        fake_reason_field(c, KL_NOT_ALLOWED, "REVISION_CHANGED", "revision",
+                          "somebody has changed it");
     } else {
         r.policies = req->policies;
         r.n_policies = 1;
@@ -132,7 +133,7 @@ TEST(access, missing_arguments)
     CHECK_EQ(kluis_role_unassign(v.client, "id", NULL, 0), KLUIS_INVALID_ARGUMENT);
     CHECK_EQ(kluis_whoami(v.client, 0, NULL), KLUIS_INVALID_ARGUMENT);
     CHECK_EQ(v.node.calls, 0);
-    /* The fake answers like an older node. */
+    /* The fake does not implement this method. */
     CHECK_EQ(kluis_whoami(v.client, 0, &me), KLUIS_UNIMPLEMENTED);
     CHECK(me == NULL);
     stop(&v);

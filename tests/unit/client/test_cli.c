@@ -529,7 +529,8 @@ static void answer_disabled(struct fake_call *c)
 
 static void answer_no_version(struct fake_call *c)
 {
-    fake_field(c, KL_NOT_FOUND, "version", "no such version of this secret");
+    fake_reason_field(c, KL_NOT_FOUND, "VERSION_NOT_FOUND", "version",
+                      "no such version of this secret");
 }
 
 /* An error names the command, the status, and the field with its limit, and gives a hint. */
@@ -808,13 +809,14 @@ TEST(cli, newest_versions)
     stage_stop(&s);
 }
 
-/* Answers like a node that has no recovery file, so that each backup exits with KL_CLI_PARTIAL. */
+/* Answers like a node of release 0.19 that refuses the recovery file, so that each backup exits
+ * with KL_CLI_PARTIAL. */
 static void serve_backup(struct fake_call *c)
 {
     Kluis__V1__SecretBackupResponse r = KLUIS__V1__SECRET_BACKUP_RESPONSE__INIT;
 
     if (strcmp(c->call->method, "/kluis.v1.Secrets/Backup") != 0) {
-        fake_field(c, KL_UNIMPLEMENTED, "method", "unknown");
+        fake_status(c, KL_FORBIDDEN);
         return;
     }
     r.blob = kl_pb_bytes("blob\0bytes", 10);

@@ -106,12 +106,6 @@ TEST(cli_errors, hints_follow_the_reason_and_not_the_message)
                "kluis secret set-attributes");
 }
 
-TEST(cli_errors, hints_work_with_nodes_that_send_no_reason)
-{
-    check_hint(run_failing(KL_DISABLED, "", "its certificate is disabled", SHOW),
-               "kluis certificate set-attributes");
-}
-
 TEST(cli_errors, failed_calls_are_reported_as_json)
 {
     check_json(run_failing(KL_NOT_FOUND, "VERSION_NOT_FOUND", "gone", SHOW " -o json"),

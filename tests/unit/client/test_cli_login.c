@@ -64,7 +64,8 @@ static void purge_waits(struct fake_call *c)
     Kluis__V1__PurgeRequest *list[] = {&a, &b};
 
     if (strcmp(c->call->method, "/kluis.v1.Purges/List") != 0) {
-        fake_field(c, KL_NOT_ALLOWED, "purge_approvals", "asked for: 2 more must purge it as well");
+        fake_reason_field(c, KL_NOT_ALLOWED, "PURGE_NEEDS_APPROVAL", "purge_approvals",
+                          "asked for: 2 more must purge it as well");
         return;
     }
     a.vault = b.vault = (char *)(uintptr_t) "team";

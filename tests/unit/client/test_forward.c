@@ -89,7 +89,7 @@ TEST(forward, a_silent_leader_is_remembered_and_tried_again)
     fake_stop(&e.leader);
 }
 
-/* A witness or an older release only redirects. The next connection may lead to another node. */
+/* A witness only redirects. The next connection may lead to another node. */
 TEST(forward, a_node_that_cannot_forward_is_left_and_the_leader_is_named)
 {
     struct entry e;

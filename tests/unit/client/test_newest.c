@@ -9,10 +9,9 @@
 enum { VERSIONS_MAX = 300 };
 
 enum order {
-    ORDERED,       /* lists newest first on request */
-    OLDER_RELEASE, /* ignores newest_first */
-    NOT_KEPT,      /* does not know the order beyond the first page */
-    REPLACED,      /* An older release takes over after the first page and rejects the token. */
+    ORDERED,  /* lists newest first on request */
+    NOT_KEPT, /* does not know the order beyond the first page */
+    PURGED,   /* rejects the token after the first page, because its version was purged */
 };
 
 struct archive {
@@ -72,12 +71,12 @@ static void answer(struct fake_call *c)
     size_t from;
 
     CHECK(r != NULL && r->page_size != 0 && r->page_size <= KL_PAGE_MAX);
-    ordered = r->newest_first && a->order != OLDER_RELEASE;
+    ordered = r->newest_first;
     from = r->page_token[0] == '\0' ? 0 : strtoul(r->page_token + 1, NULL, 10);
     if (ordered && from != 0 && a->order == NOT_KEPT) {
         fake_status(c, KL_UNIMPLEMENTED);
-    } else if (ordered && from != 0 && a->order == REPLACED) {
-        fake_field(c, KL_INVALID_ARGUMENT, "page_token", "of another list");
+    } else if (ordered && from != 0 && a->order == PURGED) {
+        fake_field(c, KL_INVALID_ARGUMENT, "page_token", "refers to a purged version");
     } else {
         CHECK(from == 0 || r->page_token[0] == (ordered ? 'o' : 'u'));
         a->ordered_pages += ordered;
@@ -114,7 +113,7 @@ TEST(newest, the_same_of_every_node)
     fake_start(&node, CERT_SERVER, answer, &a);
     client = fake_client(nodes, 1, false);
     for (unsigned round = 0; round < ROUNDS; round++) {
-        a.order = (enum order)(round % (REPLACED + 1));
+        a.order = (enum order)(round % (PURGED + 1));
         a.n = test_random(&seed) % (VERSIONS_MAX + 1);
         for (size_t i = 0; i < a.n; i++) { /* Shuffle the versions. */
             size_t j = test_random(&seed) % (i + 1);

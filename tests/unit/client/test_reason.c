@@ -42,8 +42,8 @@ static void answer_in_sequence(struct fake_call *c)
     case 1:
         fake_reason(c, KL_NOT_FOUND, "OF_A_LATER_RELEASE", "version: gone");
         break;
-    case 2: /* An older node sends no code. */
-        fake_field(c, KL_NOT_FOUND, "version", "there is none");
+    case 2:
+        fake_reason_field(c, KL_NOT_FOUND, "VERSION_NOT_FOUND", "version", "there is none");
         break;
     case 3:
         fake_status(c, KL_NOT_FOUND);
@@ -83,7 +83,7 @@ static void drop_then_refuse(struct fake_call *c)
     if (c->nth % 2 == 1) {
         fake_drop(c);
     } else if (c->nth == 6) {
-        fake_field(c, KL_FORBIDDEN, "proof", "is wrong");
+        fake_reason_field(c, KL_FORBIDDEN, "OPERATOR_PROOF_REQUIRED", "proof", "is wrong");
     } else {
         fake_status(c, c->nth == 2 ? KL_FORBIDDEN : KL_DELETED);
     }
