@@ -97,8 +97,8 @@ static const char *reason_hint(const struct kl_cli *cli, enum kl_reason reason)
          "host of the endpoint, and be valid now; behind a load balancer or a forwarded port, add "
          "that host with kluisd --issue --hosts"},
         {KL_REASON_LEADER_UNREACHABLE, true,
-         "send the endpoint only to nodes that are not witnesses and upgrade them, or make the "
-         "leader's address reachable"},
+         "send the endpoint only to nodes that are not witnesses, or make the leader's address "
+         "reachable"},
         {KL_REASON_PEER_PORT, true, "give the node's client_address, not its peer_address"},
         {KL_REASON_HOST_NOT_RESOLVED, true,
          "check the host name in --endpoint, KLUIS_ENDPOINT or the profile"},
@@ -260,8 +260,7 @@ const char *kl_cli_find_hint(const struct kl_cli *cli, enum kluis_status status,
     }
     if (status == KLUIS_QUORUM && strcmp(field, "level") == 0) {
         return "upgrade all nodes, then run kluis cluster upgrade; kluis cluster status shows "
-               "their "
-               "releases";
+               "their releases";
     }
     if (hint == NULL && (status == KLUIS_UNAUTHENTICATED || status == KLUIS_FORBIDDEN)) {
         hint = token_hint(cli, status);

@@ -144,7 +144,7 @@ static const char *ask_node(struct places *p)
     }
     https = ((const Kluis__V1__DiscoveryNodesResponse *)response)->https;
     if (https == NULL) {
-        why = "the node serves no HTTPS or runs an older release";
+        why = "the node serves no HTTPS";
     } else {
         p->node.domain = kl_cli_format(cli, "%s", https->domain);
         p->node.port = https->port;

@@ -137,14 +137,6 @@ int kl_cli_operator_rotate(struct kl_cli *cli)
 
     message.revoke = cli->args.given[KL_OPT_REVOKE];
     st = kl_cli_rpc(cli, KL_RPC(Identity, RotateKey), &message, NULL, 0, &response);
-    if (st == KLUIS_OK && message.revoke &&
-        !((const Kluis__V1__RotateKeyResponse *)response)->refresh_tokens_ended) {
-        kl_cli_fall_short(
-            cli,
-            "access tokens are revoked, but nodes of older releases still accept refresh "
-            "tokens, because the cluster is below feature level 12. Upgrade all nodes, check with "
-            "kluis cluster upgrade, and repeat this command");
-    }
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
 }
@@ -606,11 +598,6 @@ static int revoke_credential(struct kl_cli *cli, bool federated)
     message.federated = federated ? &named : NULL;
     st = kl_cli_principal_rpc(cli, KL_RPC(Principals, RevokeCredential), &message, &message.id,
                               &response);
-    if (st == KLUIS_UNIMPLEMENTED) {
-        return kl_cli_complain(cli, kl_cli_failed(cli, st),
-                               "the credential was not removed; remove it with --keep-tokens, "
-                               "and disable the principal for 65 minutes");
-    }
     r = response;
     return show(cli, st, response, r == NULL ? NULL : r->principal);
 }

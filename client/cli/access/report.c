@@ -109,8 +109,8 @@ static Kluis__V1__AccessTokensRequest tokens_request(const struct report *r)
     return request;
 }
 
-/* Adds the tokens of the node at `address`, or of any endpoint if that is NULL. */
-static enum kluis_status ask_node(struct report *r, const char *address, uint64_t *node_id)
+/* Adds the tokens of the node at `address`. */
+static enum kluis_status ask_node(struct report *r, const char *address)
 {
     const Kluis__V1__AccessTokensRequest request = tokens_request(r);
     const Kluis__V1__AccessTokensResponse *tokens;
@@ -127,7 +127,6 @@ static enum kluis_status ask_node(struct report *r, const char *address, uint64_
         add_token(r, tokens->entries[i], tokens->node_id);
     }
     r->nodes_n++;
-    *node_id = tokens->node_id;
     kl_pb_wipe_free(answer, &kl_pb_allocator);
     return KLUIS_OK;
 }
@@ -140,8 +139,6 @@ static enum kluis_status fetch_tokens(struct report *r)
     const Kluis__V1__DiscoveryNodesResponse *list = answer;
     const Kluis__V1__AccessTokensRequest each = tokens_request(r);
     struct kl_cli_nodes nodes = {.n = 0};
-    const char **failures;
-    uint64_t answered = 0;
 
     if (st != KLUIS_OK) {
         return st;
@@ -151,25 +148,16 @@ static enum kluis_status fetch_tokens(struct report *r)
     }
     kl_cli_relay_prefetch(r->cli, &nodes, KL_RPC(AccessPolicies, ReportTokens), &each,
                           kl_cli_probe_ms(r->cli));
-    failures = kl_cli_alloc(r->cli, (list->n_nodes + 1) * sizeof *failures);
     for (size_t i = 0; i < list->n_nodes; i++) {
         const Kluis__V1__DiscoveryNode *node = list->nodes[i];
 
-        st = node->witness ? KLUIS_OK : ask_node(r, node->client_address, &answered);
+        st = node->witness ? KLUIS_OK : ask_node(r, node->client_address);
         if (st != KLUIS_OK) {
-            failures[i] = kl_cli_format(r->cli, "node %llu (%s) did not list its static tokens: %s",
-                                        (unsigned long long)node->node_id, node->client_address,
-                                        st == KLUIS_UNIMPLEMENTED ? "it runs an earlier release"
-                                        : kluis_last_error()[0] == '\0' ? kluis_status_name(st)
-                                                                        : kluis_last_error());
-        }
-    }
-    if (r->nodes_n == 0) { /* A node of an earlier release cannot relay. */
-        (void)ask_node(r, NULL, &answered);
-    }
-    for (size_t i = 0; i < list->n_nodes; i++) {
-        if (failures[i] != NULL && list->nodes[i]->node_id != answered) {
-            add_gap(r, failures[i]);
+            const char *why =
+                kluis_last_error()[0] == '\0' ? kluis_status_name(st) : kluis_last_error();
+
+            add_gap(r, kl_cli_format(r->cli, "node %llu (%s) did not list its static tokens: %s",
+                                     (unsigned long long)node->node_id, node->client_address, why));
         }
     }
     kl_pb_wipe_free(answer, &kl_pb_allocator);

@@ -24,10 +24,6 @@ static json_t *role_json(const Kluis__V1__RoleDefinition *r)
                   kl_cli_pb_texts(r->not_data_actions, r->n_not_data_actions)));
     json_t *scopes = kl_cli_pb_texts(r->assignable_scopes, r->n_assignable_scopes);
 
-    /* Nodes of earlier releases send no scopes, which means "/". */
-    if (r->n_assignable_scopes == 0) {
-        kl_cli_append(scopes, kl_cli_text("/"));
-    }
     if (r->condition[0] != '\0') {
         kl_cli_put(permission, "condition", kl_cli_text(r->condition));
         kl_cli_put(permission, "conditionVersion", kl_cli_text("2.0"));
@@ -275,28 +271,6 @@ static const char *own_role(struct kl_cli *cli, const char *name, int *code)
     return id;
 }
 
-/* Returns true if the role's assignable scopes restrict where it can be assigned. */
-static bool is_scoped(const Kluis__V1__RoleDefinition *role)
-{
-    for (size_t i = 0; i < role->n_assignable_scopes; i++) {
-        if (strcmp(role->assignable_scopes[i], "/") == 0) {
-            return false;
-        }
-    }
-    return role->n_assignable_scopes != 0;
-}
-
-static enum kluis_status send_role(struct kl_cli *cli, const struct kl_method *method,
-                                   const char *new_id, Kluis__V1__RoleDefinition *role,
-                                   void **response)
-{
-    Kluis__V1__RoleSetDefinitionRequest message = KLUIS__V1__ROLE_SET_DEFINITION_REQUEST__INIT;
-
-    message.role = role;
-    message.new_id = kl_cli_pb(new_id);
-    return kl_cli_rpc(cli, method, &message, NULL, 0, response);
-}
-
 /* Creates or updates a role and prints it. `new_id` is the id to give a new role, or NULL. */
 static int set_role(struct kl_cli *cli, const char *new_id, Kluis__V1__RoleDefinition *role)
 {
@@ -310,22 +284,14 @@ static int set_role(struct kl_cli *cli, const char *new_id, Kluis__V1__RoleDefin
         {"NotDataActions", "permissions[0].notDataActions"},
         {"AssignableScopes", "assignableScopes"},
     };
-    const bool limited = is_scoped(role) || role->n_not_actions + role->n_not_data_actions != 0;
+    Kluis__V1__RoleSetDefinitionRequest message = KLUIS__V1__ROLE_SET_DEFINITION_REQUEST__INIT;
     void *response = NULL;
+    enum kluis_status st;
     json_t *out;
-    /* A node of an earlier release could silently drop scopes or exclusions. Such a node lacks
-     * SetLimitedDefinition, so it answers UNIMPLEMENTED instead. */
-    enum kluis_status st =
-        send_role(cli, limited ? KL_RPC(Roles, SetLimitedDefinition) : KL_RPC(Roles, SetDefinition),
-                  new_id, role, &response);
 
-    if (st == KLUIS_UNIMPLEMENTED && limited) {
-        return kl_cli_complain(
-            cli, KL_CLI_BAD_INPUT,
-            "--role-definition: the cluster runs an earlier release, which would ignore "
-            "AssignableScopes and some exclusions; upgrade every node, then run kluis cluster "
-            "upgrade");
-    }
+    message.role = role;
+    message.new_id = kl_cli_pb(new_id);
+    st = kl_cli_rpc(cli, KL_RPC(Roles, SetDefinition), &message, NULL, 0, &response);
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
@@ -582,7 +548,6 @@ static enum kluis_status find_assignments(struct kl_cli *cli, const struct selec
     message.page_size = KL_PAGE_MAX;
     message.principal_id = kl_cli_pb(assignee);
     message.scope = kl_cli_pb(s->asked);
-    /* Earlier releases ignore this filter, so is_wanted() repeats it. */
     message.related_scope = kl_cli_pb(s->above ? s->scope : NULL);
     do {
         void *answer = NULL;
@@ -608,7 +573,7 @@ static enum kluis_status find_inherited(struct kl_cli *cli, struct selection *s)
     size_t len = 0;
     size_t seen = 0;
     struct kluis_role_assignment_list *page = NULL;
-    /* Earlier releases validate only the scope that they are asked for. */
+    /* This call refuses an invalid scope, and a caller who may not read that scope itself. */
     enum kluis_status st =
         kluis_role_assignment_list(cli->client, assignee, s->scope, 1, NULL, 0, &page);
 
@@ -662,12 +627,9 @@ static int default_subscription(struct kl_cli *cli, const char **out)
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
-    *out = kl_cli_strdup(cli, r->https != NULL ? r->https->subscription : r->subscription);
+    *out = kl_cli_strdup(cli, r->subscription);
     kl_pb_wipe_free(answer, &kl_pb_allocator);
-    return (*out)[0] != '\0' ? KL_CLI_OK
-                             : kl_cli_complain(cli, KL_CLI_USAGE,
-                                               "the node runs an earlier release, which does not "
-                                               "name its subscription; give --subscription");
+    return KL_CLI_OK;
 }
 
 /* Sets *scope from --scope, --resource-group and --subscription. Returns the exit code. */

@@ -160,25 +160,6 @@ static int read_issuer(struct kl_cli *cli, Kluis__V1__TrustedIssuer *issuer)
                : code;
 }
 
-/* Returns true if the stored issuer lacks a setting, because an older release did not know it. */
-static bool was_dropped(const Kluis__V1__TrustedIssuer *sent, const Kluis__V1__TrustedIssuer *got)
-{
-    return strcmp(sent->groups_claim, got->groups_claim) != 0 ||
-           sent->controls_addresses != got->controls_addresses ||
-           strcmp(sent->client_id, got->client_id) != 0 ||
-           strcmp(sent->jwks_url, got->jwks_url) != 0;
-}
-
-/* Returns true if the last error asks for a field that only an older release requires. */
-static bool older_release_refused(const Kluis__V1__TrustedIssuer *sent)
-{
-    const char *field = kluis_last_field();
-
-    return (sent->jwks[0] == '\0' && strcmp(field, "issuer.jwks") == 0) ||
-           (sent->audience[0] == '\0' && sent->client_id[0] != '\0' &&
-            strcmp(field, "issuer.audience") == 0);
-}
-
 int kl_cli_trust_set(struct kl_cli *cli)
 {
     static const struct kl_cli_column one[] = {{"Name", "name"},
@@ -200,19 +181,15 @@ int kl_cli_trust_set(struct kl_cli *cli)
     message.issuer = &issuer;
     message.replace_keys = cli->args.given[KL_OPT_REPLACE_KEYS];
     st = kl_cli_rpc(cli, KL_RPC(Trust, Set), &message, NULL, 0, &response);
-    if (st == KLUIS_INVALID_ARGUMENT && older_release_refused(&issuer)) {
-        return kl_cli_complain(cli, kl_cli_exit_of(st),
-                               "the cluster runs an older release, which needs --audience and "
-                               "--jwks; upgrade all nodes, then run kluis cluster upgrade");
-    }
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
     kl_cli_warn_ignored(cli, KL_KEY_FILE_JWKS, kl_bytes_str(issuer.jwks));
     stored = ((Kluis__V1__TrustSetResponse *)response)->issuer;
-    if (was_dropped(&issuer, stored)) {
-        kl_cli_fall_short(cli, "the cluster runs an older release and did not store every "
-                               "setting; upgrade it and repeat this command");
+    if (issuer.controls_addresses && !stored->controls_addresses) {
+        kl_cli_fall_short(cli,
+                          "--controls-addresses was not stored, because the cluster runs release "
+                          "0.19; upgrade it and repeat this command");
     }
     out = issuer_json(stored);
     kl_pb_wipe_free(response, &kl_pb_allocator);

@@ -22,8 +22,7 @@ enum {
 };
 
 struct source {
-    const char *name, *address; /* The address is NULL if the node cannot be asked. */
-    const struct kl_method *method;
+    const char *name, *address;         /* The address is NULL if the node cannot be asked. */
     Kluis__V1__AuditGap gaps[GAPS_MAX]; /* One period for each code. */
     size_t gaps_n;
 };
@@ -33,6 +32,7 @@ struct search {
     struct kl_audit_query query;
     Kluis__V1__AuditListRequest request;
     enum kluis_status vault_status; /* The result of asking the vault's leader. */
+    const struct kl_method *method; /* The method that fetches the pages. */
     struct source *sources;
     struct kl_audit_cursor *cursors;
     size_t n;
@@ -155,22 +155,17 @@ static enum kluis_status ask(struct search *s, const struct kl_method *method, c
     return st;
 }
 
-static void clear_sources(struct search *s, size_t room)
-{
-    s->sources = kl_cli_alloc(s->cli, (room + 1) * sizeof *s->sources);
-    s->cursors = kl_cli_alloc(s->cli, (room + 1) * sizeof *s->cursors);
-    s->n = 0;
-}
-
 static void use_nodes(struct search *s, const struct kl_method *method,
                       const Kluis__V1__AuditListResponse *r)
 {
-    clear_sources(s, r->n_nodes);
-    for (; s->n < r->n_nodes; s->n++) {
+    s->sources = kl_cli_alloc(s->cli, (r->n_nodes + 1) * sizeof *s->sources);
+    s->cursors = kl_cli_alloc(s->cli, (r->n_nodes + 1) * sizeof *s->cursors);
+    s->method = method;
+    for (s->n = 0; s->n < r->n_nodes; s->n++) {
         const Kluis__V1__AuditNode *node = r->nodes[s->n];
         struct source *source = &s->sources[s->n];
 
-        *source = (struct source){.name = kl_cli_strdup(s->cli, node->name), .method = method};
+        *source = (struct source){.name = kl_cli_strdup(s->cli, node->name)};
         if (node->gap == NULL) {
             source->address = kl_cli_strdup(s->cli, node->client_address);
         } else {
@@ -179,49 +174,15 @@ static void use_nodes(struct search *s, const struct kl_method *method,
     }
 }
 
-/* Finds the nodes through a node of an earlier release, which does not tell their names. */
-static enum kluis_status discover(struct search *s)
-{
-    const Kluis__V1__DiscoveryNodesRequest request = KLUIS__V1__DISCOVERY_NODES_REQUEST__INIT;
-    void *response = NULL;
-    const enum kluis_status st =
-        kl_cli_rpc(s->cli, KL_RPC(Discovery, Nodes), &request, NULL, 0, &response);
-    const Kluis__V1__DiscoveryNodesResponse *r = response;
-
-    clear_sources(s, st == KLUIS_OK ? r->n_nodes : 0);
-    for (size_t i = 0; st == KLUIS_OK && i < r->n_nodes; i++) {
-        if (!r->nodes[i]->witness) {
-            s->sources[s->n++] = (struct source){
-                .name =
-                    kl_cli_format(s->cli, "node %llu", (unsigned long long)r->nodes[i]->node_id),
-                .address = kl_cli_strdup(s->cli, r->nodes[i]->client_address),
-                .method = KL_RPC(Audit, List),
-            };
-        }
-    }
-    release(response);
-    return st;
-}
-
-/* Finds all nodes for an administrator, from any node that knows Audit.Search. */
+/* Finds all nodes for an administrator. */
 static enum kluis_status find_all_nodes(struct search *s)
 {
     const struct kl_method *method = KL_RPC(Audit, Search);
     const Kluis__V1__AuditListResponse *r = NULL;
-    enum kluis_status st = ask(s, method, NULL, &r);
+    const enum kluis_status st = ask(s, method, NULL, &r);
 
-    if (st == KLUIS_UNIMPLEMENTED && discover(s) == KLUIS_OK) {
-        for (size_t i = 0; i < s->n && st == KLUIS_UNIMPLEMENTED; i++) {
-            st = ask(s, method, s->sources[i].address, &r);
-            st = st == KLUIS_UNAVAILABLE ? KLUIS_UNIMPLEMENTED : st;
-        }
-    }
     if (st == KLUIS_OK) {
         use_nodes(s, method, r);
-    } else if (st == KLUIS_UNIMPLEMENTED && s->cli->failure == NULL) {
-        s->cli->failure =
-            "the nodes run an older release, which can search only a live vault; give "
-            "--vault-name, or upgrade the nodes";
     }
     release(r);
     return st;
@@ -243,9 +204,7 @@ static enum kluis_status find_vault_nodes(struct search *s)
     }
     s->request.vault_created_ms = r->vault_created_ms;
     s->request.vault_id = kl_cli_pb(kl_cli_strdup(cli, r->vault_id));
-    if (!r->filtered) {
-        st = discover(s);
-    } else if (r->may_search) {
+    if (r->may_search) {
         const Kluis__V1__AuditFilter *f = &s->query.filter;
 
         /* An administrator can ask for the time of an earlier vault with this name. */
@@ -271,16 +230,12 @@ static void fetch_page(struct search *s, size_t i)
     enum kluis_status st;
 
     s->request.page_token = kl_cli_pb(kl_audit_next_token(&s->query, &s->cursors[i]));
-    st = ask(s, source->method, source->address, &page);
+    st = ask(s, s->method, source->address, &page);
     /* A follower may not have applied a new vault or permission yet. */
     for (int n = 0; n < RETRIES_MAX && (st == KLUIS_VAULT_NOT_FOUND || st == KLUIS_FORBIDDEN);
          n++) {
         (void)usleep(RETRY_US);
-        st = ask(s, source->method, source->address, &page);
-    }
-    if (st == KLUIS_UNIMPLEMENTED && s->query.vault[0] != '\0' && s->vault_status == KLUIS_OK) {
-        source->method = KL_RPC(Audit, List);
-        st = ask(s, source->method, source->address, &page) == KLUIS_OK ? KLUIS_OK : st;
+        st = ask(s, s->method, source->address, &page);
     }
     if (kl_audit_gap_of_reply(&s->query, (enum kl_status)st, page, &gap)) {
         add_gap(s, source, &gap);
@@ -337,7 +292,7 @@ static int add_row(struct search *s, const struct source *source, const Kluis__V
 {
     const char *const members[][2] = {
         {"time", r->time},
-        {"vault", source->method == KL_RPC(Audit, List) ? s->query.vault : r->vault},
+        {"vault", s->method == KL_RPC(Audit, List) ? s->query.vault : r->vault},
         {"operation", r->operation},
         {"object", r->object},
         {"principal", r->principal},
@@ -413,7 +368,7 @@ static int merge(struct search *s)
     for (size_t i = 0; i < s->n; i++) {
         kl_cli_nodes_add(&nodes, s->sources[i].address);
     }
-    kl_cli_relay_prefetch(s->cli, &nodes, s->sources[0].method, &s->request,
+    kl_cli_relay_prefetch(s->cli, &nodes, s->method, &s->request,
                           s->cli->settings.timeout_ms == 0 ? NODE_TIMEOUT_MS : 0);
     for (size_t i = 0; i < s->n; i++) {
         if (s->sources[i].address != NULL) {

@@ -36,11 +36,6 @@ int kl_cli_cluster_check(struct kl_cli *cli)
     json_t *rows;
     int code;
 
-    if (st == KLUIS_UNIMPLEMENTED) {
-        return kl_cli_complain(cli, KL_CLI_PARTIAL,
-                               "nothing was checked, because the node runs an earlier release; "
-                               "upgrade it, or name another node with --endpoint");
-    }
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }

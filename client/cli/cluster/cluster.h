@@ -37,8 +37,7 @@ int kl_cli_wait_failed(struct kl_cli_wait *w, enum kluis_status status, const ch
 /* Gets the list of regions. The caller frees *out with kl_pb_wipe_free(). */
 enum kluis_status kl_cli_regions_get(struct kl_cli *cli, uint32_t timeout_ms,
                                      Kluis__V1__RegionListResponse **out);
-/* Waits until a region with a serving voter has its groups, and returns the exit code. Succeeds at
- * once with an older release, which cannot list the regions. */
+/* Waits until a region with a serving voter has its groups, and returns the exit code. */
 int kl_cli_region_await_groups(struct kl_cli_wait *w, const char *name);
 json_t *kl_cli_regions_json(const Kluis__V1__RegionListResponse *list);
 /* Returns the change as JSON, or JSON null for NULL. */

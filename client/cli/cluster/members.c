@@ -636,33 +636,6 @@ int kl_cli_cluster_undrain(struct kl_cli *cli)
 static const struct kl_cli_column upgrade_fields[] = {
     {"Before", "before"}, {"Level", "level"}, {"Result", "result"}};
 
-static int complain_of_old(struct kl_cli *cli, const char *prefix, const char *names)
-{
-    return kl_cli_complain(cli, KL_CLI_CONFLICT,
-                           "%sthese nodes run an older release: %s; install the new release on "
-                           "them one at a time, then run this command again",
-                           prefix, names[0] == '\0' ? "the leader of the metadata group" : names);
-}
-
-/* Reports which nodes run a release without feature levels, and so without the Upgrade method. */
-static int too_old(struct kl_cli *cli)
-{
-    Status *all[KL_NODES_MAX + 1];
-    size_t n;
-    char names[LINE_LEN] = "";
-
-    (void)ask_all(cli, all, &n);
-    for (size_t i = 0; i < n; i++) {
-        const Kluis__V1__NodeStatus *node = kl_cli_node_by_id(all[i], all[i]->node_id);
-
-        if (all[i]->level == 0 && node != NULL) {
-            add_name(names, node->name);
-        }
-        kl_cli_status_free(all[i]);
-    }
-    return complain_of_old(cli, "", names);
-}
-
 int kl_cli_cluster_upgrade(struct kl_cli *cli)
 {
     Kluis__V1__ClusterUpgradeRequest request = KLUIS__V1__CLUSTER_UPGRADE_REQUEST__INIT;
@@ -674,9 +647,6 @@ int kl_cli_cluster_upgrade(struct kl_cli *cli)
     char text[64];
     int code;
 
-    if (st == KLUIS_UNIMPLEMENTED) {
-        return too_old(cli);
-    }
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
@@ -695,9 +665,13 @@ int kl_cli_cluster_upgrade(struct kl_cli *cli)
     kl_cli_put(result, "result", kl_cli_text(text));
     code = wait_until(&w);
     if (code == KL_CLI_OK && w.older[0] != '\0') {
-        code = complain_of_old(
-            cli, r->before < r->level ? kl_cli_format(cli, "the cluster was %s, but ", text) : "",
-            w.older);
+        const char *prefix =
+            r->before < r->level ? kl_cli_format(cli, "the cluster was %s, but ", text) : "";
+
+        code = kl_cli_complain(cli, KL_CLI_CONFLICT,
+                               "%sthese nodes run an older release: %s; install the new release on "
+                               "them one at a time, then run this command again",
+                               prefix, w.older);
     }
     kl_pb_wipe_free(response, &kl_pb_allocator);
     if (code != KL_CLI_OK) {

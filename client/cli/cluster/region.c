@@ -333,9 +333,7 @@ int kl_cli_region_await_groups(struct kl_cli_wait *w, const char *name)
     }
     kl_cli_wait_end(w);
     kl_pb_wipe_free((ProtobufCMessage *)list, &kl_pb_allocator);
-    return st == KLUIS_OK || st == KLUIS_UNIMPLEMENTED
-               ? KL_CLI_OK
-               : kl_cli_wait_failed(w, st, "region list --wait");
+    return st == KLUIS_OK ? KL_CLI_OK : kl_cli_wait_failed(w, st, "region list --wait");
 }
 
 /* ---------------------------------------------------------------- list and show */

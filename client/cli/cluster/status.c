@@ -89,8 +89,7 @@ static json_t *failover_json(const Kluis__V1__ClusterStatusResponse *s,
     return out;
 }
 
-/* Returns a feature level as JSON, or null for 0, which a release without feature levels
- * reports. */
+/* Returns a feature level as JSON, or null for 0, which means that the level is unknown. */
 static json_t *level_json(uint32_t level)
 {
     return level == 0 ? json_null() : kl_cli_integer(level);

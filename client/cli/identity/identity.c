@@ -266,7 +266,7 @@ int kl_cli_identity_check(struct kl_cli *cli, struct kl_cli_identity *identity)
         return kl_cli_failed(cli, st);
     }
     https = ((const Kluis__V1__DiscoveryNodesResponse *)response)->https;
-    /* Without a domain from this node, which may be of an older release, only check the login. */
+    /* Without a domain from this node, only check the login. */
     audience = https == NULL || https->domain[0] == '\0'
                    ? ""
                    : kl_cli_format(cli, "https://vault.%s", https->domain);

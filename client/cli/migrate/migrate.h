@@ -152,7 +152,6 @@ struct kl_migrate {
     atomic_size_t next, done;
     atomic_bool stop, answered;
     atomic_bool finished;            /* No worker needs the token any more. */
-    atomic_bool unconditional;       /* The cluster is too old for conditional writes. */
     _Atomic uint64_t pause_until_us; /* No request is sent before this monotonic time. */
     pthread_mutex_t login_lock;      /* Protects the next three members. */
     struct kl_buf token;             /* The whole header line, with a NUL. */

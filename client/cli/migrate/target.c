@@ -444,18 +444,8 @@ static enum kluis_status set_secret(struct kl_migrate_worker *w, struct kl_bytes
         .if_version = head,
     };
 
-    if (!atomic_load(&w->run->unconditional)) {
-        enum kluis_status st =
-            kluis_secret_set_ex(w->cli.client, vault_of(w), w->object->name, value.ptr, value.len,
-                                options, &condition, 0, out);
-
-        if (st != KLUIS_QUORUM && st != KLUIS_UNIMPLEMENTED) {
-            return st;
-        }
-        atomic_store(&w->run->unconditional, true);
-    }
-    return kluis_secret_set(w->cli.client, vault_of(w), w->object->name, value.ptr, value.len,
-                            options, 0, out);
+    return kluis_secret_set_ex(w->cli.client, vault_of(w), w->object->name, value.ptr, value.len,
+                               options, &condition, 0, out);
 }
 
 bool kl_migrate_target_write(struct kl_migrate_worker *w, struct kl_migrate_version *from,

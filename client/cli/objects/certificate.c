@@ -357,35 +357,6 @@ static json_t *completed_json(const struct kluis_certificate *certificate)
     return out;
 }
 
-/* Reports a shortfall if a node of an earlier release stored the policy without its IP addresses or
- * URIs. */
-static void check_names_kept(struct kl_cli *cli, const struct kluis_policy_extras *given)
-{
-    struct kluis_certificate_policy *policy = NULL;
-    enum kluis_status st;
-    bool dropped;
-
-    if (given->ip_addresses_n + given->uris_n == 0) {
-        return;
-    }
-    st = kluis_certificate_get_policy(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), 0,
-                                      &policy);
-    /* Earlier releases answer NOT_FOUND for the policy of a pending certificate. */
-    dropped = st == KLUIS_NOT_FOUND;
-    if (st == KLUIS_OK) {
-        const struct kluis_policy_extras *stored = kluis_certificate_policy_extras(policy);
-
-        dropped = stored->ip_addresses_n + stored->uris_n == 0;
-    }
-    kluis_certificate_policy_free(policy);
-    if (dropped) {
-        kl_cli_fall_short(cli,
-                          "--policy: the change was made without ipAddresses and uris, because "
-                          "the cluster runs an earlier release; upgrade every node, run kluis "
-                          "cluster upgrade, then repeat the command");
-    }
-}
-
 /* The stored policy. Nodes of release 0.19 ignore the flags that keep its settings, so the request
  * repeats those settings. */
 struct kept {
@@ -511,7 +482,6 @@ int kl_cli_certificate_create(struct kl_cli *cli)
     if (st != KLUIS_OK) {
         code = kl_cli_failed(cli, st);
     } else {
-        check_names_kept(cli, &extras);
         check_kept(cli, &kept, policy, certificate);
         check_validity(cli, certificate);
         code = kl_cli_print(cli,
@@ -556,7 +526,6 @@ int kl_cli_certificate_import(struct kl_cli *cli)
                                      pem.ptr, pem.len, password, policy, &extras, &options, &call,
                                      0, &certificate);
     if (st == KLUIS_OK) {
-        check_names_kept(cli, &extras);
         check_kept(cli, &kept, policy, certificate);
     }
     kluis_certificate_policy_free(kept.stored);
@@ -627,11 +596,7 @@ static int change_policy(struct kl_cli *cli, const struct kluis_certificate_poli
     }
     st = kluis_certificate_set_policy_ex(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli),
                                          policy, &extras, &call, 0, NULL);
-    if (st != KLUIS_OK) {
-        return kl_cli_failed(cli, st);
-    }
-    check_names_kept(cli, &extras);
-    return KL_CLI_OK;
+    return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
 }
 
 static int set_policy(struct kl_cli *cli)

@@ -241,15 +241,6 @@ int kl_cli_key_create(struct kl_cli *cli)
     return finish(cli, st, key);
 }
 
-static bool is_as_given(const struct kluis_key_options *given, const struct kluis_key *key)
-{
-    bool hsm = false;
-    const enum kl_key_type type = kl_key_type_of(key->type, &hsm);
-
-    return (given->type == NULL || kl_key_type_of(given->type, &hsm) == type) &&
-           (given->curve == NULL || kl_key_curve_of(given->curve) == kl_key_curve_of(key->curve));
-}
-
 /* Returns the operations for which the member `use` or `alg` of a JSON Web Key is meant (RFC 7517,
  * 4.2 and RFC 7518, 3.1, 4.1 and 5.1), or all if it is empty. */
 static uint32_t operations_meant(const json_t *member)
@@ -326,19 +317,12 @@ static enum kluis_status import_file(struct kl_cli *cli, struct kl_bytes file, c
 {
     struct kluis_call_options call = keep_flags(cli, false);
     bool hsm = false;
-    enum kluis_status st;
 
     (void)kl_key_type_of(options.type, &hsm);
     options.type = cli->args.given[KL_OPT_KTY] ? options.type : NULL;
     call.flags |= hsm ? KLUIS_CALL_HSM : 0;
-    st = kluis_key_import_ex(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), file.ptr,
-                             file.len, password, &options, &call, 0, out);
-    if (st == KLUIS_OK && !is_as_given(&options, *out)) {
-        kl_cli_fall_short(cli,
-                          "the key was imported, but its type or curve differs from --kty or "
-                          "--curve; the node runs an earlier release, which does not check them");
-    }
-    return st;
+    return kluis_key_import_ex(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), file.ptr,
+                               file.len, password, &options, &call, 0, out);
 }
 
 static int import_blob(struct kl_cli *cli, const char *path)

@@ -255,10 +255,6 @@ static enum kluis_status get_or_create(struct kl_cli *cli, struct kl_bytes value
         return st;
     }
     st = write_value(cli, value, true, out);
-    /* The option is older than conditional writes, so it must also work on a cluster without. */
-    if ((st == KLUIS_UNIMPLEMENTED || st == KLUIS_QUORUM) && !kluis_last_outcome_unknown()) {
-        return write_value(cli, value, false, out);
-    }
     return st == KLUIS_CONDITION_FAILED ? kluis_secret_get(cli->client, vault, name, NULL, 0, out)
                                         : st;
 }

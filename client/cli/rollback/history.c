@@ -21,10 +21,9 @@ struct history {
     json_t *index; /* Maps the kind and the lower-case name to a position in r->objects. */
     bool readable[KL_ROLLBACK_KINDS];
     bool too_many, any_purged;
-    bool overtaken;                   /* Events were removed before they could be read. */
-    bool has_clock;                   /* The node has reported the cluster time. */
-    bool from_creation, from_restore; /* The feed starts with this event of the vault. */
-    bool found_current;               /* The feed has the creation of r->secret's version. */
+    bool overtaken;     /* Events were removed before they could be read. */
+    bool from_creation; /* The feed starts with the creation of the vault. */
+    bool found_current; /* The feed has the creation of r->secret's version. */
     uint64_t first_event_ms;
     /* The cluster time at which this machine's clock showed --to; 0 if the clocks agree. */
     uint64_t local_to_ms;
@@ -144,8 +143,8 @@ static void note_event(struct history *h, const Kluis__V1__Event *e)
     if (h->first_event_ms == 0) {
         h->first_event_ms = e->time_ms;
         h->from_creation = strcmp(e->type, "Kluis.VaultCreated") == 0;
-        h->from_restore = strcmp(e->type, "Kluis.VaultRestored") == 0;
-        if (h->from_creation || h->from_restore || e->time_ms < r->feed_ms) {
+        if (h->from_creation || strcmp(e->type, "Kluis.VaultRestored") == 0 ||
+            e->time_ms < r->feed_ms) {
             r->feed_ms = e->time_ms;
         }
     }
@@ -181,9 +180,8 @@ static void set_clock(struct history *h, const Kluis__V1__EventListResponse *pag
     struct kl_user_time time;
     uint64_t difference_ms;
 
-    h->has_clock = page->time_ms != 0;
-    r->now_ms = h->has_clock ? page->time_ms : local_ms;
-    r->feed_ms = r->now_ms - (h->has_clock ? page->keep_ms : KL_EVENTS_KEEP_DAYS * KL_CLI_DAY_MS);
+    r->now_ms = page->time_ms;
+    r->feed_ms = page->time_ms - page->keep_ms;
     difference_ms = local_ms > r->now_ms ? local_ms - r->now_ms : r->now_ms - local_ms;
     if (r->secret != NULL) {
         return;
@@ -216,11 +214,11 @@ static void set_clock(struct history *h, const Kluis__V1__EventListResponse *pag
     }
 }
 
-/* Returns the cluster time, or UINT64_MAX if the node does not report it. */
+/* Returns the cluster time, or UINT64_MAX if the call fails. */
 static uint64_t cluster_time_ms(struct kl_cli *cli, Kluis__V1__EventListRequest request)
 {
     void *answer = NULL;
-    uint64_t ms = 0;
+    uint64_t ms = UINT64_MAX;
 
     request.after = kl_cli_pb("");
     request.now = true;
@@ -228,7 +226,7 @@ static uint64_t cluster_time_ms(struct kl_cli *cli, Kluis__V1__EventListRequest 
         ms = ((const Kluis__V1__EventListResponse *)answer)->time_ms;
         kl_pb_wipe_free(answer, &kl_pb_allocator);
     }
-    return ms == 0 ? UINT64_MAX : ms;
+    return ms;
 }
 
 /* Reports a failed call and returns its exit code. */
@@ -278,17 +276,13 @@ static enum kluis_status read_feed(struct history *h,
         for (size_t i = 0; i < page->n_events; i++) {
             note(h, page->events[i]);
         }
-        /* After a cluster restore, earlier releases reject the position of the empty feed. */
-        if (page->n_events != 0 || page->more || request.after[0] != '\0') {
-            request.after = kl_cli_strdup(r->cli, page->position);
-        }
+        request.after = kl_cli_strdup(r->cli, page->position);
         r->position = request.after;
         end_ms = page->more && end_ms == 0 ? cluster_time_ms(r->cli, request) : end_ms;
         more = page->more && (page->n_events == 0 || page->events[0]->time_ms <= end_ms);
         kl_pb_wipe_free(answer, &kl_pb_allocator);
     }
-    if (r->position == NULL &&
-        (st == KLUIS_FORBIDDEN || st == KLUIS_UNIMPLEMENTED || st == KLUIS_QUORUM)) {
+    if (r->position == NULL && st == KLUIS_FORBIDDEN) {
         r->feed_ms = UINT64_MAX;
         return KLUIS_OK;
     }
@@ -359,14 +353,12 @@ static void note_listed(struct history *h, enum kl_rollback_kind kind, struct li
 {
     const Kluis__V1__Attributes *a = from.attributes;
     struct kl_rollback_object *o;
-    uint64_t created_ms;
 
     /* The secret and the key of a certificate follow that certificate. */
     if (from.managed || a == NULL) {
         return;
     }
-    created_ms = a->first_created_ms != 0 ? a->first_created_ms : a->created_ms;
-    h->oldest_ms = created_ms < h->oldest_ms ? created_ms : h->oldest_ms;
+    h->oldest_ms = a->first_created_ms < h->oldest_ms ? a->first_created_ms : h->oldest_ms;
     o = object_named(h, kind, from.name);
     if (o == NULL) {
         return;
@@ -375,12 +367,6 @@ static void note_listed(struct history *h, enum kl_rollback_kind kind, struct li
     copy_id(&o->current, from.version);
     o->first_created_ms = a->first_created_ms;
     o->deleted_ms = from.deleted_ms;
-    /* An older node does not say that a cluster restore has emptied the feed, but a version without
-     * its event shows that. */
-    if (!h->has_clock && a->created_ms > h->r->feed_ms && !o->since.restored &&
-        a->created_ms < (h->first_event_ms != 0 ? h->first_event_ms : h->r->now_ms)) {
-        h->r->feed_ms = a->created_ms;
-    }
 }
 
 enum list { PERMISSION_ONLY, LIVE, DELETED };
@@ -446,7 +432,7 @@ static uint64_t created_later_ms(const struct history *h)
 
     if (h->from_creation) {
         ms = h->first_event_ms;
-    } else if (h->oldest_ms > r->to_ms && (h->has_clock || !h->from_restore) &&
+    } else if (h->oldest_ms > r->to_ms &&
                kluis_vault_get(r->cli->client, r->vault, 0, &vault) == KLUIS_OK) {
         ms = vault->created_ms;
     }
@@ -472,7 +458,7 @@ static int check_request(const struct history *h)
                                kl_cli_exact_time(cli, created_ms));
     }
     /* This catches the same mistake if the caller may not read the vault's properties. */
-    if (h->has_clock && r->feed_ms > r->to_ms && h->oldest_ms > r->to_ms &&
+    if (r->position != NULL && r->feed_ms > r->to_ms && h->oldest_ms > r->to_ms &&
         h->oldest_ms != UINT64_MAX && !h->any_purged) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
                                "--to: %s is before the vault's oldest object was created, at %s",

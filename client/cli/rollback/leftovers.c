@@ -136,11 +136,11 @@ static void search_node(struct lookup *l, const char *address)
             break;
         }
         page = answer;
-        for (size_t i = 0; page->filtered && i < page->n_records; i++) {
+        for (size_t i = 0; i < page->n_records; i++) {
             note_record(l, page->records[i]);
         }
-        l->complete &= page->filtered && page->n_gaps == 0 && !page->no_file;
-        request.page_token = kl_cli_strdup(l->r->cli, page->filtered ? page->next_page_token : "");
+        l->complete &= page->n_gaps == 0 && !page->no_file;
+        request.page_token = kl_cli_strdup(l->r->cli, page->next_page_token);
         kl_pb_wipe_free(answer, &kl_pb_allocator);
         if (request.page_token[0] == '\0') {
             return;
@@ -162,7 +162,7 @@ static void search_nodes(struct lookup *l)
         return;
     }
     list = answer;
-    l->complete = list->filtered;
+    l->complete = true;
     for (size_t i = 0; i < list->n_nodes; i++) {
         kl_cli_nodes_add(&nodes, list->nodes[i]->client_address);
     }

@@ -42,12 +42,7 @@ static enum kl_rollback_reason why_excluded(const struct kl_rollback *r,
     if (o->since.purged) {
         return KL_ROLLBACK_PURGED;
     }
-    if (o->first_created_ms > r->to_ms) {
-        return KL_ROLLBACK_CREATED;
-    }
-    return o->first_created_ms != 0 || o->was == KL_WAS_LIVE || verifiable
-               ? KL_ROLLBACK_NO_REASON
-               : KL_ROLLBACK_AGE_UNKNOWN;
+    return o->first_created_ms > r->to_ms ? KL_ROLLBACK_CREATED : KL_ROLLBACK_NO_REASON;
 }
 
 static void decide(const struct kl_rollback *r, struct kl_rollback_object *o)

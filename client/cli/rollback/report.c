@@ -42,8 +42,6 @@ static const struct {
     [KL_ROLLBACK_NEWER_VERSION] = {"newer-version",
                                    "a newer version of a key or certificate stays current"},
     [KL_ROLLBACK_REVOKED] = {"revoked", "the revocation of a certificate is permanent"},
-    [KL_ROLLBACK_AGE_UNKNOWN] = {"age-unknown", "changed or deleted since, but a node of an older "
-                                                "release does not say whether it existed then"},
     [KL_ROLLBACK_CHANGED] = {"changed", "changed by another client during the rollback"},
 };
 

@@ -39,7 +39,6 @@ enum kl_rollback_reason {
     KL_ROLLBACK_ATTRIBUTES_CHANGED,
     KL_ROLLBACK_NEWER_VERSION,
     KL_ROLLBACK_REVOKED,
-    KL_ROLLBACK_AGE_UNKNOWN,
     KL_ROLLBACK_CHANGED,
     KL_ROLLBACK_REASONS
 };
@@ -63,7 +62,7 @@ struct kl_rollback_object {
 
     /* The lists give the present state. */
     struct kl_rollback_version current;
-    uint64_t first_created_ms; /* 0 = the node does not report it */
+    uint64_t first_created_ms; /* 0 = the object is not from a list */
     uint64_t deleted_ms;
 
     /* The plan. The id of the target may be known before its attributes are. */
@@ -87,7 +86,7 @@ struct kl_rollback {
     const char *vault;
     const char *secret;   /* The name for `secret rollback`; NULL for a whole vault. */
     uint64_t to_ms;       /* A change in this very millisecond is kept. */
-    uint64_t now_ms;      /* The cluster time, or an estimate if the node does not report it. */
+    uint64_t now_ms;      /* The cluster time, or an estimate if the event feed cannot be read. */
     uint64_t feed_ms;     /* The event feed has every change after this time. */
     bool complete;        /* No gap in the feed, unlisted kind or clock can hide a change. */
     const char *position; /* How far the feed has been read, or NULL. */

@@ -10,7 +10,7 @@
 enum { OWN_MS = 2000 }; /* The time that the relaying node gets beyond that of the other nodes. */
 
 struct kl_cli_relay {
-    bool off; /* An endpoint is a node's own address, or runs a release that cannot relay. */
+    bool off; /* An endpoint is a node's own address, or has failed to relay. */
     /* The prefetched answers. An address is cleared when its answer has been used. */
     const struct kl_method *method;
     char addresses[KL_NODES_MAX][KL_ADDRESS_MAX + 1];

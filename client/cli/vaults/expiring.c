@@ -1,6 +1,6 @@
 /*
  * Implements `kluis expiring`. It uses only the ordinary list calls, so it shows what the caller
- * may list, never reads a value, and works with nodes of earlier releases.
+ * may list, and never reads a value.
  */
 #include "client/cli/agent/certificate.h"
 #include "client/cli/commands.h"
@@ -148,7 +148,7 @@ static void read_crl(struct report *r, const Kluis__V1__Certificate *ca)
         e.expires_s = kl_cli_crl_expiry_s(kl_pb_view(list->der));
         st = e.expires_s == 0 ? KLUIS_PROTOCOL : KLUIS_OK;
     }
-    if (st != KLUIS_OK && st != KLUIS_NOT_FOUND && st != KLUIS_UNIMPLEMENTED) {
+    if (st != KLUIS_OK && st != KLUIS_NOT_FOUND) {
         note_gap(r, st, kl_cli_format(r->cli, "revocation list %s", ca->name), r->vault);
     } else if (!live || e.expires_s <= r->now_s + KL_CRL_WARN_DAYS * (uint64_t)DAY_S) {
         add(r, e);

@@ -20,7 +20,7 @@ static bool has_failed(const struct kl_cli_vault_walk *w, const char *location)
 }
 
 /* Notes the group that has failed with `status` and moves on to the next. Returns false if no node
- * can name that group, for example because the cluster runs an earlier release. */
+ * can name that group. */
 static bool skip(struct kl_cli *cli, struct kl_cli_vault_walk *w, enum kluis_status status)
 {
     const uint32_t given_ms = cli->settings.timeout_ms;

@@ -346,7 +346,7 @@ TEST(cli_regions, status_shows_changes_and_moves)
     check("cluster status", KL_CLI_OK, "n2 is catching up", "");
     check("cluster status", KL_CLI_OK, "copying", "");
     check("cluster status --query regions[0].state", KL_CLI_OK, "evacuating", "");
-    SCRIPT({.status = KL_UNIMPLEMENTED});
+    SCRIPT({.status = KL_FORBIDDEN});
     check("cluster status -o json", KL_CLI_OK, "\"moves\": null", "");
 }
 
@@ -365,8 +365,6 @@ TEST(cli_regions, add_node_waits_for_the_groups_of_its_region)
     CHECK_EQ(script.polls, 3);
     SCRIPT({.state = "creating"}, {.status = KL_UNAUTHENTICATED});
     check(ADD_NODE, KL_CLI_DENIED, "", "only the waiting failed");
-    SCRIPT({.status = KL_UNIMPLEMENTED});
-    check(ADD_NODE, KL_CLI_OK, "", "");
 }
 
 /* A query that fits the result gets as far as the missing endpoint. */
