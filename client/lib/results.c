@@ -183,9 +183,10 @@ enum kl_status kl_file_check(const void *file, size_t len)
     return st;
 }
 
-enum kl_status kl_ask_as(struct kluis_client *client, const struct kl_ask *ask,
-                         const ProtobufCMessageDescriptor *type, const void *message,
-                         ProtobufCMessage **response)
+/* Works like kl_ask(), but decodes the response as another type that has the same fields. */
+static enum kl_status ask_as(struct kluis_client *client, const struct kl_ask *ask,
+                             const ProtobufCMessageDescriptor *type, const void *message,
+                             ProtobufCMessage **response)
 {
     struct kl_request request = {.method = ask->method, .timeout_ms = ask->timeout_ms};
     enum kl_status st;
@@ -202,7 +203,25 @@ enum kl_status kl_ask_as(struct kluis_client *client, const struct kl_ask *ask,
 enum kl_status kl_ask(struct kluis_client *client, const struct kl_ask *ask, const void *message,
                       ProtobufCMessage **response)
 {
-    return kl_ask_as(client, ask, ask->method->response, message, response);
+    return ask_as(client, ask, ask->method->response, message, response);
+}
+
+enum kluis_status kl_ask_and_finish(struct kluis_client *client, const struct kl_ask *ask,
+                                    enum kl_status checked, const void *message,
+                                    kl_convert_fn convert, void *out)
+{
+    ProtobufCMessage *response = NULL;
+    enum kl_status st;
+
+    if (checked != KL_OK) {
+        return kl_finish(checked);
+    }
+    st = kl_ask(client, ask, message, &response);
+    if (st == KL_OK && out != NULL) {
+        st = convert(&response, out);
+    }
+    kl_pb_wipe_free(response, &kl_pb_allocator);
+    return kl_finish(st);
 }
 
 enum kl_status kl_ask_object(struct kluis_client *client, const struct kl_kind *kind,
@@ -211,7 +230,7 @@ enum kl_status kl_ask_object(struct kluis_client *client, const struct kl_kind *
 {
     const struct kl_ask ask = {method, vault, timeout_ms};
     ProtobufCMessage *response = NULL;
-    enum kl_status st = kl_ask_as(client, &ask, kind->one, message, &response);
+    enum kl_status st = ask_as(client, &ask, kind->one, message, &response);
 
     if (st == KL_OK && out != NULL) {
         st = kind->object_out(response, true, out);

@@ -58,10 +58,14 @@ struct kl_ask {
 /* Sends a message and blocks for the response. Free *response with kl_pb_wipe_free(). */
 KL_MUST_USE enum kl_status kl_ask(struct kluis_client *client, const struct kl_ask *ask,
                                   const void *message, ProtobufCMessage **response);
-/* Works like kl_ask(), but decodes the response as another type that has the same fields. */
-KL_MUST_USE enum kl_status kl_ask_as(struct kluis_client *client, const struct kl_ask *ask,
-                                     const ProtobufCMessageDescriptor *type, const void *message,
-                                     ProtobufCMessage **response);
+/* Converts a response into a result, and stores that through `result`. It may take over the
+ * response or a part of it, which then becomes NULL. */
+typedef enum kl_status (*kl_convert_fn)(ProtobufCMessage **response, void *result);
+/* Ends a public call, whose arguments were checked with the result `checked`. If that is KL_OK, sends
+ * the message, and converts the response unless `out` is NULL. */
+enum kluis_status kl_ask_and_finish(struct kluis_client *client, const struct kl_ask *ask,
+                                    enum kl_status checked, const void *message,
+                                    kl_convert_fn convert, void *out);
 /* Sends a write that returns one object of this kind, and stores the object through `out` unless
  * that is NULL. */
 KL_MUST_USE enum kl_status kl_ask_object(struct kluis_client *client, const struct kl_kind *kind,

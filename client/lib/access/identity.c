@@ -37,6 +37,21 @@ static enum kl_status assignments_take(ProtobufCMessage **response, size_t n,
     return KL_OK;
 }
 
+static enum kl_status assignments_out(ProtobufCMessage **response, void *result)
+{
+    const Kluis__V1__RoleListAssignmentsResponse *r = (const void *)*response;
+
+    return assignments_take(response, r->n_assignments, r->assignments, r->next_page_token, result);
+}
+
+static enum kl_status assignment_out(ProtobufCMessage **response, void *result)
+{
+    const Kluis__V1__RoleAssignResponse *r = (const void *)*response;
+
+    return r->assignment == NULL ? KL_PROTOCOL
+                                 : assignments_take(response, 1, &r->assignment, "", result);
+}
+
 void kluis_role_assignment_list_free(struct kluis_role_assignment_list *list)
 {
     kl_result_free(list);
@@ -50,7 +65,6 @@ enum kluis_status kluis_role_assignment_list(struct kluis_client *client, const 
     KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Roles, ListAssignments), "", timeout_ms};
     Kluis__V1__RoleListAssignmentsRequest message = KLUIS__V1__ROLE_LIST_ASSIGNMENTS_REQUEST__INIT;
-    ProtobufCMessage *response = NULL;
     enum kl_status st;
 
     kl_begin();
@@ -60,14 +74,7 @@ enum kluis_status kluis_role_assignment_list(struct kluis_client *client, const 
     message.page_token = kl_pb_text_or_empty(token);
     message.principal_id = kl_pb_text_or_empty(principal_id);
     message.scope = kl_pb_text_or_empty(scope);
-    st = st == KL_OK ? kl_ask(client, &ask, &message, &response) : st;
-    if (st == KL_OK) {
-        const Kluis__V1__RoleListAssignmentsResponse *r = (const void *)response;
-
-        st = assignments_take(&response, r->n_assignments, r->assignments, r->next_page_token, out);
-    }
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
+    return kl_ask_and_finish(client, &ask, st, &message, assignments_out, out);
 }
 
 enum kluis_status kluis_role_assign(struct kluis_client *client, const char *principal,
@@ -77,7 +84,6 @@ enum kluis_status kluis_role_assign(struct kluis_client *client, const char *pri
     KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Roles, Assign), "", timeout_ms};
     Kluis__V1__RoleAssignRequest message = KLUIS__V1__ROLE_ASSIGN_REQUEST__INIT;
-    ProtobufCMessage *response = NULL;
     enum kl_status st;
 
     kl_begin();
@@ -88,15 +94,7 @@ enum kluis_status kluis_role_assign(struct kluis_client *client, const char *pri
     message.principal_id = kl_pb_text(principal);
     message.role = kl_pb_text(role);
     message.scope = kl_pb_text(scope);
-    st = st == KL_OK ? kl_ask(client, &ask, &message, &response) : st;
-    if (st == KL_OK && out != NULL) {
-        const Kluis__V1__RoleAssignResponse *r = (const void *)response;
-
-        st = r->assignment == NULL ? KL_PROTOCOL
-                                   : assignments_take(&response, 1, &r->assignment, "", out);
-    }
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
+    return kl_ask_and_finish(client, &ask, st, &message, assignment_out, out);
 }
 
 enum kluis_status kluis_role_unassign(struct kluis_client *client, const char *id,
@@ -105,7 +103,6 @@ enum kluis_status kluis_role_unassign(struct kluis_client *client, const char *i
     KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Roles, Unassign), "", timeout_ms};
     Kluis__V1__RoleUnassignRequest message = KLUIS__V1__ROLE_UNASSIGN_REQUEST__INIT;
-    ProtobufCMessage *response = NULL;
     enum kl_status st;
 
     kl_begin();
@@ -114,9 +111,7 @@ enum kluis_status kluis_role_unassign(struct kluis_client *client, const char *i
     st = st == KL_OK ? kl_require(scope, "scope") : st;
     message.id = kl_pb_text(id);
     message.scope = kl_pb_text(scope);
-    st = st == KL_OK ? kl_ask(client, &ask, &message, &response) : st;
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
+    return kl_ask_and_finish(client, &ask, st, &message, NULL, NULL);
 }
 
 /* ---------------------------------------------------------------- credentials */
@@ -128,7 +123,6 @@ enum kluis_status kluis_credential_revoke(struct kluis_client *client, const cha
     const struct kl_ask ask = {KL_RPC(Principals, RevokeCredential), "", timeout_ms};
     Kluis__V1__PrincipalRevokeCredentialRequest message =
         KLUIS__V1__PRINCIPAL_REVOKE_CREDENTIAL_REQUEST__INIT;
-    ProtobufCMessage *response = NULL;
     enum kl_status st;
 
     kl_begin();
@@ -137,9 +131,7 @@ enum kluis_status kluis_credential_revoke(struct kluis_client *client, const cha
     st = st == KL_OK ? kl_require(credential_id, "credential_id") : st;
     message.id = kl_pb_text(principal);
     message.credential_id = kl_pb_text(credential_id);
-    st = st == KL_OK ? kl_ask(client, &ask, &message, &response) : st;
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
+    return kl_ask_and_finish(client, &ask, st, &message, NULL, NULL);
 }
 
 /* ---------------------------------------------------------------- the caller's identity */
@@ -151,7 +143,6 @@ enum kluis_status kluis_password_change(struct kluis_client *client, const char 
     const struct kl_ask ask = {KL_RPC(Principals, ChangePassword), "", timeout_ms};
     Kluis__V1__PrincipalChangePasswordRequest message =
         KLUIS__V1__PRINCIPAL_CHANGE_PASSWORD_REQUEST__INIT;
-    ProtobufCMessage *response = NULL;
     enum kl_status st;
 
     kl_begin();
@@ -160,9 +151,7 @@ enum kluis_status kluis_password_change(struct kluis_client *client, const char 
     st = st == KL_OK ? kl_require(password, "password") : st;
     message.current_password = kl_pb_text(current_password);
     message.password = kl_pb_text(password);
-    st = st == KL_OK ? kl_ask(client, &ask, &message, &response) : st;
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
+    return kl_ask_and_finish(client, &ask, st, &message, NULL, NULL);
 }
 
 void kluis_whoami_free(struct kluis_whoami *whoami)
@@ -170,8 +159,9 @@ void kluis_whoami_free(struct kluis_whoami *whoami)
     kl_result_free(whoami);
 }
 
-static enum kl_status whoami_take(ProtobufCMessage **response, struct kluis_whoami **out)
+static enum kl_status whoami_take(ProtobufCMessage **response, void *result)
 {
+    struct kluis_whoami **out = result;
     const Kluis__V1__WhoamiResponse *r = (const Kluis__V1__WhoamiResponse *)*response;
     struct kluis_role_assignment *assignments;
     struct kluis_group *groups;
@@ -213,16 +203,12 @@ enum kluis_status kluis_whoami(struct kluis_client *client, uint32_t timeout_ms,
     KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Identity, Whoami), "", timeout_ms};
     Kluis__V1__WhoamiRequest message = KLUIS__V1__WHOAMI_REQUEST__INIT;
-    ProtobufCMessage *response = NULL;
     enum kl_status st;
 
     kl_begin();
     st = kl_require(client, "client");
     st = st == KL_OK ? kl_require(out, "out") : st;
-    st = st == KL_OK ? kl_ask(client, &ask, &message, &response) : st;
-    st = st == KL_OK ? whoami_take(&response, out) : st;
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
+    return kl_ask_and_finish(client, &ask, st, &message, whoami_take, out);
 }
 
 /* ---------------------------------------------------------------- access policies */
@@ -429,7 +415,6 @@ enum kluis_status kluis_access_policy_delete(struct kluis_client *client, const 
     KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(AccessPolicies, Delete), vault, timeout_ms};
     Kluis__V1__AccessPolicyDeleteRequest message = KLUIS__V1__ACCESS_POLICY_DELETE_REQUEST__INIT;
-    ProtobufCMessage *response = NULL;
     enum kl_status st;
 
     kl_begin();
@@ -437,7 +422,5 @@ enum kluis_status kluis_access_policy_delete(struct kluis_client *client, const 
     st = st == KL_OK ? kl_require(principal_id, "principal_id") : st;
     message.vault = kl_pb_text(vault);
     message.principal_id = kl_pb_text(principal_id);
-    st = st == KL_OK ? kl_ask(client, &ask, &message, &response) : st;
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
+    return kl_ask_and_finish(client, &ask, st, &message, NULL, NULL);
 }

@@ -143,7 +143,7 @@ static enum kl_status page_out(ProtobufCMessage *page, void *out)
                           out);
 }
 
-const struct kl_kind kl_certificates = {
+static const struct kl_kind certificates = {
     .methods = KL_OBJECT_METHODS(Certificates),
     .has_pending = true,
     .one = &kluis__v1__certificate_get_response__descriptor,
@@ -425,8 +425,8 @@ static enum kluis_status import_certificate(
         message.tags = extras.tags.list;
         message.n_tags = extras.options->tags_n;
         message.disabled = extras.options->disabled;
-        st = kl_ask_object(client, &kl_certificates, KL_RPC(Certificates, Import), vault,
-                           timeout_ms, &message, out);
+        st = kl_ask_object(client, &certificates, KL_RPC(Certificates, Import), vault, timeout_ms,
+                           &message, out);
     }
     extras_done(&extras);
     return kl_finish(st);
@@ -493,7 +493,7 @@ enum kluis_status kluis_certificate_merge(struct kluis_client *client, const cha
         message.tags = extras.tags.list;
         message.n_tags = extras.options->tags_n;
         message.disabled = extras.options->disabled;
-        st = kl_ask_object(client, &kl_certificates, KL_RPC(Certificates, Merge), vault, timeout_ms,
+        st = kl_ask_object(client, &certificates, KL_RPC(Certificates, Merge), vault, timeout_ms,
                            &message, out);
     }
     extras_done(&extras);
@@ -523,8 +523,8 @@ enum kluis_status kluis_certificate_update(struct kluis_client *client, const ch
         message.set_tags = update->set_tags;
         message.tags = tags.list;
         message.n_tags = update->tags_n;
-        st = kl_ask_object(client, &kl_certificates, KL_RPC(Certificates, Update), vault,
-                           timeout_ms, &message, out);
+        st = kl_ask_object(client, &certificates, KL_RPC(Certificates, Update), vault, timeout_ms,
+                           &message, out);
     }
     kl_tags_done(&tags);
     return kl_finish(st);
@@ -537,6 +537,13 @@ void kluis_certificate_request_list_free(struct kluis_certificate_request_list *
     kl_result_page_free(list);
 }
 
+static enum kl_status requests_out(ProtobufCMessage **response, void *result)
+{
+    Kluis__V1__CertificateListRequestsResponse *r = (void *)*response;
+
+    return kl_result_page(r->requests, r->n_requests, r->next_page_token, request_take, result);
+}
+
 enum kluis_status kluis_certificate_list_requests(struct kluis_client *client, const char *vault,
                                                   uint32_t page_size, const char *token,
                                                   uint32_t timeout_ms,
@@ -546,26 +553,20 @@ enum kluis_status kluis_certificate_list_requests(struct kluis_client *client, c
     const struct kl_ask ask = {KL_RPC(Certificates, ListRequests), vault, timeout_ms};
     Kluis__V1__CertificateListRequestsRequest message =
         KLUIS__V1__CERTIFICATE_LIST_REQUESTS_REQUEST__INIT;
-    ProtobufCMessage *response = NULL;
     enum kl_status st;
 
     kl_begin();
     st = kl_object_require(client, vault, "");
     st = st == KL_OK ? kl_require(out, "out") : st;
-    if (st == KL_OK) {
-        message.vault = kl_pb_text(vault);
-        message.page_size = page_size;
-        message.page_token = kl_pb_text_or_empty(token);
-        st = kl_ask(client, &ask, &message, &response);
-    }
-    if (st == KL_OK) {
-        Kluis__V1__CertificateListRequestsResponse *r =
-            (Kluis__V1__CertificateListRequestsResponse *)response;
+    message.vault = kl_pb_text(vault);
+    message.page_size = page_size;
+    message.page_token = kl_pb_text_or_empty(token);
+    return kl_ask_and_finish(client, &ask, st, &message, requests_out, out);
+}
 
-        st = kl_result_page(r->requests, r->n_requests, r->next_page_token, request_take, out);
-    }
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
+static enum kl_status request_out(ProtobufCMessage **response, void *result)
+{
+    return request_take(&((Kluis__V1__CertificateGetRequestResponse *)*response)->request, result);
 }
 
 /* Gets, cancels or deletes a signing request. The three methods have compatible messages. */
@@ -576,22 +577,12 @@ static enum kluis_status on_request(struct kluis_client *client, const struct kl
     const struct kl_ask ask = {method, vault, timeout_ms};
     Kluis__V1__CertificateDeleteRequestRequest message =
         KLUIS__V1__CERTIFICATE_DELETE_REQUEST_REQUEST__INIT;
-    ProtobufCMessage *response = NULL;
-    enum kl_status st;
 
-    st = kl_object_require(client, vault, name);
-    if (st == KL_OK) {
-        message.vault = kl_pb_text(vault);
-        message.name = kl_pb_text(name);
-        message.also_completed = (flags & KLUIS_CALL_DELETE_COMPLETED) != 0;
-        st = kl_ask_as(client, &ask, &kluis__v1__certificate_get_request_response__descriptor,
-                       &message, &response);
-    }
-    if (st == KL_OK && out != NULL) {
-        st = request_take(&((Kluis__V1__CertificateGetRequestResponse *)response)->request, out);
-    }
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
+    message.vault = kl_pb_text(vault);
+    message.name = kl_pb_text(name);
+    message.also_completed = (flags & KLUIS_CALL_DELETE_COMPLETED) != 0;
+    return kl_ask_and_finish(client, &ask, kl_object_require(client, vault, name), &message,
+                             request_out, out);
 }
 
 enum kluis_status kluis_certificate_get_request(struct kluis_client *client, const char *vault,
@@ -640,10 +631,10 @@ enum kluis_status kluis_certificate_delete_request_ex(struct kluis_client *clien
 /* ---------------------------------------------------------------- policy */
 
 /* Converts the response of GetPolicy or SetPolicy, which have the same layout. */
-static enum kl_status policy_take(ProtobufCMessage *response, struct kluis_certificate_policy **out)
+static enum kl_status policy_take(ProtobufCMessage **response, void *result)
 {
-    Kluis__V1__CertificateGetPolicyResponse *r =
-        (Kluis__V1__CertificateGetPolicyResponse *)response;
+    Kluis__V1__CertificateGetPolicyResponse *r = (void *)*response;
+    struct kluis_certificate_policy **out = result;
     const Kluis__V1__CertificatePolicy *from = r->policy;
     struct whole_policy *policy;
 
@@ -673,20 +664,14 @@ enum kluis_status kluis_certificate_get_policy(struct kluis_client *client, cons
     const struct kl_ask ask = {KL_RPC(Certificates, GetPolicy), vault, timeout_ms};
     Kluis__V1__CertificateGetPolicyRequest message =
         KLUIS__V1__CERTIFICATE_GET_POLICY_REQUEST__INIT;
-    ProtobufCMessage *response = NULL;
     enum kl_status st;
 
     kl_begin();
     st = kl_object_require(client, vault, name);
     st = st == KL_OK ? kl_require(out, "out") : st;
-    if (st == KL_OK) {
-        message.vault = kl_pb_text(vault);
-        message.name = kl_pb_text(name);
-        st = kl_ask(client, &ask, &message, &response);
-    }
-    st = st == KL_OK ? policy_take(response, out) : st;
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
+    message.vault = kl_pb_text(vault);
+    message.name = kl_pb_text(name);
+    return kl_ask_and_finish(client, &ask, st, &message, policy_take, out);
 }
 
 enum kluis_status kluis_certificate_set_policy(struct kluis_client *client, const char *vault,
@@ -726,7 +711,7 @@ static enum kluis_status set_policy(struct kluis_client *client, const char *vau
         st = kl_ask(client, &ask, &message, &response);
     }
     if (st == KL_OK && out != NULL) {
-        st = policy_take(response, out);
+        st = policy_take(&response, out);
     }
     extras_done(&extras);
     kl_pb_wipe_free(response, &kl_pb_allocator);
@@ -770,7 +755,7 @@ enum kluis_status kluis_certificate_get(struct kluis_client *client, const char 
 {
     KL_USE_CLIENT(client);
     const struct kl_object object = {
-        .kind = &kl_certificates, .vault = vault, .name = name, .version = version};
+        .kind = &certificates, .vault = vault, .name = name, .version = version};
 
     return kl_object_run(client, KL_OBJECT_GET, &object, timeout_ms, out);
 }
@@ -781,7 +766,7 @@ enum kluis_status kluis_certificate_get_ex(struct kluis_client *client, const ch
                                            uint32_t timeout_ms, struct kluis_certificate **out)
 {
     KL_USE_CLIENT(client);
-    const struct kl_object object = {.kind = &kl_certificates,
+    const struct kl_object object = {.kind = &certificates,
                                      .vault = vault,
                                      .name = name,
                                      .version = version,
@@ -796,7 +781,7 @@ enum kluis_status kluis_certificate_delete(struct kluis_client *client, const ch
                                            struct kluis_certificate **out)
 {
     KL_USE_CLIENT(client);
-    const struct kl_object object = {.kind = &kl_certificates, .vault = vault, .name = name};
+    const struct kl_object object = {.kind = &certificates, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_DELETE, &object, timeout_ms, out);
 }
@@ -806,7 +791,7 @@ enum kluis_status kluis_certificate_get_deleted(struct kluis_client *client, con
                                                 struct kluis_certificate **out)
 {
     KL_USE_CLIENT(client);
-    const struct kl_object object = {.kind = &kl_certificates, .vault = vault, .name = name};
+    const struct kl_object object = {.kind = &certificates, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_GET_DELETED, &object, timeout_ms, out);
 }
@@ -816,7 +801,7 @@ enum kluis_status kluis_certificate_recover(struct kluis_client *client, const c
                                             struct kluis_certificate **out)
 {
     KL_USE_CLIENT(client);
-    const struct kl_object object = {.kind = &kl_certificates, .vault = vault, .name = name};
+    const struct kl_object object = {.kind = &certificates, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_RECOVER, &object, timeout_ms, out);
 }
@@ -825,7 +810,7 @@ enum kluis_status kluis_certificate_purge(struct kluis_client *client, const cha
                                           const char *name, uint32_t timeout_ms)
 {
     KL_USE_CLIENT(client);
-    const struct kl_object object = {.kind = &kl_certificates, .vault = vault, .name = name};
+    const struct kl_object object = {.kind = &certificates, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_PURGE, &object, timeout_ms, NULL);
 }
@@ -835,7 +820,7 @@ enum kluis_status kluis_certificate_list(struct kluis_client *client, const char
                                          struct kluis_certificate_list **out)
 {
     KL_USE_CLIENT(client);
-    const struct kl_object object = {.kind = &kl_certificates, .vault = vault};
+    const struct kl_object object = {.kind = &certificates, .vault = vault};
 
     return kl_object_list(client, KL_OBJECT_LIST, &object, page_size, token, timeout_ms, out);
 }
@@ -848,7 +833,7 @@ enum kluis_status kluis_certificate_list_ex(struct kluis_client *client, const c
 {
     KL_USE_CLIENT(client);
     const struct kl_object object = {
-        .kind = &kl_certificates, .vault = vault, .is_explicit = true, .options = call};
+        .kind = &certificates, .vault = vault, .is_explicit = true, .options = call};
 
     return kl_object_list(client, KL_OBJECT_LIST, &object, page_size, token, timeout_ms, out);
 }
@@ -859,7 +844,7 @@ enum kluis_status kluis_certificate_list_deleted(struct kluis_client *client, co
                                                  struct kluis_certificate_list **out)
 {
     KL_USE_CLIENT(client);
-    const struct kl_object object = {.kind = &kl_certificates, .vault = vault};
+    const struct kl_object object = {.kind = &certificates, .vault = vault};
 
     return kl_object_list(client, KL_OBJECT_LIST_DELETED, &object, page_size, token, timeout_ms,
                           out);
@@ -873,7 +858,7 @@ enum kluis_status kluis_certificate_list_versions(struct kluis_client *client, c
 {
     KL_USE_CLIENT(client);
     const struct kl_object object = {
-        .kind = &kl_certificates, .vault = vault, .name = name, .newest_first = newest_first};
+        .kind = &certificates, .vault = vault, .name = name, .newest_first = newest_first};
 
     return kl_object_list(client, KL_OBJECT_LIST_VERSIONS, &object, page_size, token, timeout_ms,
                           out);
@@ -884,7 +869,7 @@ enum kluis_status kluis_certificate_backup(struct kluis_client *client, const ch
                                            struct kluis_blob **out)
 {
     KL_USE_CLIENT(client);
-    const struct kl_object object = {.kind = &kl_certificates, .vault = vault, .name = name};
+    const struct kl_object object = {.kind = &certificates, .vault = vault, .name = name};
 
     return kl_object_backup(client, &object, timeout_ms, out);
 }
@@ -894,7 +879,19 @@ enum kluis_status kluis_certificate_restore(struct kluis_client *client, const c
                                             struct kluis_certificate **out)
 {
     KL_USE_CLIENT(client);
-    const struct kl_object object = {.kind = &kl_certificates, .vault = vault};
+    const struct kl_object object = {.kind = &certificates, .vault = vault};
+
+    return kl_object_restore(client, &object, blob, blob_len, timeout_ms, out);
+}
+
+enum kluis_status kluis_certificate_restore_ex(struct kluis_client *client, const char *vault,
+                                               const void *blob, size_t blob_len,
+                                               const struct kluis_call_options *call,
+                                               uint32_t timeout_ms, struct kluis_certificate **out)
+{
+    KL_USE_CLIENT(client);
+    const struct kl_object object = {
+        .kind = &certificates, .vault = vault, .is_explicit = true, .options = call};
 
     return kl_object_restore(client, &object, blob, blob_len, timeout_ms, out);
 }

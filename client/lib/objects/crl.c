@@ -1,4 +1,4 @@
-/* Implements the public functions that revoke certificates, or restore a CA without its revocations. */
+/* Implements the public functions that revoke certificates. */
 #include "client/lib/results.h"
 
 void kluis_crl_entry_free(struct kluis_crl_entry *entry)
@@ -6,8 +6,9 @@ void kluis_crl_entry_free(struct kluis_crl_entry *entry)
     kl_result_free(entry);
 }
 
-static enum kl_status entry_take(ProtobufCMessage **response, struct kluis_crl_entry **out)
+static enum kl_status entry_take(ProtobufCMessage **response, void *result)
 {
+    struct kluis_crl_entry **out = result;
     const Kluis__V1__CertificateRevokeResponse *r = (const void *)*response;
     struct kluis_crl_entry *entry = kl_result_new(sizeof *entry, response);
 
@@ -33,16 +34,10 @@ static enum kluis_status send_request(struct kluis_client *client, enum kl_statu
                                       uint32_t timeout_ms, struct kluis_crl_entry **out)
 {
     const struct kl_ask ask = {KL_RPC(Certificates, Revoke), message->vault, timeout_ms};
-    ProtobufCMessage *response = NULL;
 
     st = st == KL_OK ? kl_object_require(client, message->vault, "") : st;
     st = st == KL_OK ? kl_require(message->name, "ca") : st;
-    st = st == KL_OK ? kl_ask(client, &ask, message, &response) : st;
-    if (st == KL_OK && out != NULL) {
-        st = entry_take(&response, out);
-    }
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
+    return kl_ask_and_finish(client, &ask, st, message, entry_take, out);
 }
 
 enum kluis_status kluis_certificate_revoke(struct kluis_client *client, const char *vault,
@@ -76,16 +71,4 @@ enum kluis_status kluis_certificate_revoke_serial(struct kluis_client *client, c
     message.serial = kl_pb_text(serial);
     message.reason = kl_pb_text_or_empty(reason);
     return send_request(client, kl_require(serial, "serial"), &message, timeout_ms, out);
-}
-
-enum kluis_status kluis_certificate_restore_ex(struct kluis_client *client, const char *vault,
-                                               const void *blob, size_t blob_len,
-                                               const struct kluis_call_options *call,
-                                               uint32_t timeout_ms, struct kluis_certificate **out)
-{
-    KL_USE_CLIENT(client);
-    const struct kl_object object = {
-        .kind = &kl_certificates, .vault = vault, .is_explicit = true, .options = call};
-
-    return kl_object_restore(client, &object, blob, blob_len, timeout_ms, out);
 }

@@ -11,8 +11,9 @@ void kluis_contacts_free(struct kluis_contacts *contacts)
 }
 
 /* Converts the response of Get, Set or Delete, which have the same layout. */
-static enum kl_status contacts_take(ProtobufCMessage **response, struct kluis_contacts **out)
+static enum kl_status contacts_take(ProtobufCMessage **response, void *result)
 {
+    struct kluis_contacts **out = result;
     const Kluis__V1__ContactsGetResponse *r = (const Kluis__V1__ContactsGetResponse *)*response;
     struct kluis_contacts *contacts =
         kl_result_new(sizeof *contacts + r->n_contacts * sizeof(struct kluis_contact), response);
@@ -31,20 +32,6 @@ static enum kl_status contacts_take(ProtobufCMessage **response, struct kluis_co
     return KL_OK;
 }
 
-static enum kluis_status contacts_call(struct kluis_client *client, const struct kl_ask *ask,
-                                       enum kl_status st, const void *message,
-                                       struct kluis_contacts **out)
-{
-    ProtobufCMessage *response = NULL;
-
-    st = st == KL_OK ? kl_ask(client, ask, message, &response) : st;
-    if (st == KL_OK && out != NULL) {
-        st = contacts_take(&response, out);
-    }
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
-}
-
 enum kluis_status kluis_contacts_get(struct kluis_client *client, const char *vault,
                                      uint32_t timeout_ms, struct kluis_contacts **out)
 {
@@ -57,7 +44,7 @@ enum kluis_status kluis_contacts_get(struct kluis_client *client, const char *va
     st = kl_object_require(client, vault, "");
     st = st == KL_OK ? kl_require(out, "out") : st;
     message.vault = kl_pb_text(vault);
-    return contacts_call(client, &ask, st, &message, out);
+    return kl_ask_and_finish(client, &ask, st, &message, contacts_take, out);
 }
 
 static enum kluis_status put_contacts(struct kluis_client *client, const char *vault,
@@ -90,7 +77,7 @@ static enum kluis_status put_contacts(struct kluis_client *client, const char *v
     message.contacts = list;
     message.n_contacts = n;
     message.add = add;
-    return contacts_call(client, &ask, st, &message, out);
+    return kl_ask_and_finish(client, &ask, st, &message, contacts_take, out);
 }
 
 enum kluis_status kluis_contacts_set(struct kluis_client *client, const char *vault,
@@ -128,7 +115,7 @@ enum kluis_status kluis_contacts_delete(struct kluis_client *client, const char 
     }
     message.vault = kl_pb_text(vault);
     message.email = kl_pb_text_or_empty(email);
-    return contacts_call(client, &ask, st, &message, out);
+    return kl_ask_and_finish(client, &ask, st, &message, contacts_take, out);
 }
 
 /* ---------------------------------------------------------------- issuers */
@@ -184,19 +171,17 @@ static enum kl_status issuer_take(void *message, void *result)
     return KL_OK;
 }
 
-/* Sends a request that returns one issuer, unless `st` already holds an error. */
-static enum kluis_status issuer_call(struct kluis_client *client, const struct kl_ask *ask,
-                                     enum kl_status st, const void *message,
-                                     struct kluis_issuer **out)
+/* Converts the response of Get, Set or Delete, which have the same layout. */
+static enum kl_status issuer_out(ProtobufCMessage **response, void *result)
 {
-    ProtobufCMessage *response = NULL;
+    return issuer_take(&((Kluis__V1__IssuerGetResponse *)*response)->issuer, result);
+}
 
-    st = st == KL_OK ? kl_ask(client, ask, message, &response) : st;
-    if (st == KL_OK && out != NULL) {
-        st = issuer_take(&((Kluis__V1__IssuerGetResponse *)response)->issuer, out);
-    }
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
+static enum kl_status page_out(ProtobufCMessage **response, void *result)
+{
+    Kluis__V1__IssuerListResponse *r = (Kluis__V1__IssuerListResponse *)*response;
+
+    return kl_result_page(r->issuers, r->n_issuers, r->next_page_token, issuer_take, result);
 }
 
 static Kluis__V1__Administrator admin_message(const struct kluis_issuer_admin *from)
@@ -238,7 +223,7 @@ static enum kluis_status put_issuer(struct kluis_client *client, enum kl_status 
         st = kl_texts_in(authority->dns_names, authority->dns_names_n, "dns_names",
                          &message->dns_names, &message->n_dns_names);
     }
-    return issuer_call(client, &ask, st, message, out);
+    return kl_ask_and_finish(client, &ask, st, message, issuer_out, out);
 }
 
 static enum kluis_status set_issuer(struct kluis_client *client, const char *vault,
@@ -347,7 +332,7 @@ static enum kluis_status on_issuer(struct kluis_client *client, const struct kl_
     st = st == KL_OK && !kl_method_writes(ask->method) ? kl_require(out, "out") : st;
     message.vault = kl_pb_text(ask->vault);
     message.name = kl_pb_text(name);
-    return issuer_call(client, ask, st, &message, out);
+    return kl_ask_and_finish(client, ask, st, &message, issuer_out, out);
 }
 
 enum kluis_status kluis_issuer_get(struct kluis_client *client, const char *vault, const char *name,
@@ -376,23 +361,13 @@ enum kluis_status kluis_issuer_list(struct kluis_client *client, const char *vau
     KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Issuers, List), vault, timeout_ms};
     Kluis__V1__IssuerListRequest message = KLUIS__V1__ISSUER_LIST_REQUEST__INIT;
-    ProtobufCMessage *response = NULL;
     enum kl_status st;
 
     kl_begin();
     st = kl_object_require(client, vault, "");
     st = st == KL_OK ? kl_require(out, "out") : st;
-    if (st == KL_OK) {
-        message.vault = kl_pb_text(vault);
-        message.page_size = page_size;
-        message.page_token = kl_pb_text_or_empty(token);
-        st = kl_ask(client, &ask, &message, &response);
-    }
-    if (st == KL_OK) {
-        Kluis__V1__IssuerListResponse *r = (Kluis__V1__IssuerListResponse *)response;
-
-        st = kl_result_page(r->issuers, r->n_issuers, r->next_page_token, issuer_take, out);
-    }
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
+    message.vault = kl_pb_text(vault);
+    message.page_size = page_size;
+    message.page_token = kl_pb_text_or_empty(token);
+    return kl_ask_and_finish(client, &ask, st, &message, page_out, out);
 }

@@ -273,28 +273,25 @@ enum kluis_status kluis_key_import_ex(struct kluis_client *client, const char *v
                                     options, timeout_ms, out);
 }
 
+static enum kl_status usage_out(ProtobufCMessage **response, void *result)
+{
+    *(uint64_t *)result = ((const Kluis__V1__VaultHsmUsageResponse *)*response)->versions;
+    return KL_OK;
+}
+
 enum kluis_status kluis_key_hsm_usage(struct kluis_client *client, const char *vault,
                                       uint32_t timeout_ms, uint64_t *versions)
 {
     KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Vaults, HsmUsage), vault, timeout_ms};
     Kluis__V1__VaultHsmUsageRequest message = KLUIS__V1__VAULT_HSM_USAGE_REQUEST__INIT;
-    ProtobufCMessage *response = NULL;
     enum kl_status st;
 
     kl_begin();
-    st = kl_require(client, "client");
-    st = st == KL_OK ? kl_require(vault, "vault") : st;
+    st = kl_object_require(client, vault, "");
     st = st == KL_OK ? kl_require(versions, "versions") : st;
-    if (st == KL_OK) {
-        message.vault = kl_pb_text(vault);
-        st = kl_ask(client, &ask, &message, &response);
-    }
-    if (st == KL_OK) {
-        *versions = ((const Kluis__V1__VaultHsmUsageResponse *)response)->versions;
-    }
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
+    message.vault = kl_pb_text(vault);
+    return kl_ask_and_finish(client, &ask, st, &message, usage_out, versions);
 }
 
 enum kluis_status kluis_key_rotate(struct kluis_client *client, const char *vault, const char *name,
@@ -367,9 +364,10 @@ bool kluis_rotation_policy_lacks_expiry(const struct kluis_rotation_policy *poli
 }
 
 /* Converts the response of GetPolicy or SetPolicy, which have the same layout. */
-static enum kl_status policy_out(ProtobufCMessage *response, struct kluis_rotation_policy **out)
+static enum kl_status policy_out(ProtobufCMessage **response, void *result)
 {
-    Kluis__V1__KeyGetPolicyResponse *r = (Kluis__V1__KeyGetPolicyResponse *)response;
+    Kluis__V1__KeyGetPolicyResponse *r = (void *)*response;
+    struct kluis_rotation_policy **out = result;
     const Kluis__V1__RotationPolicy *from = r->policy;
     struct kluis_lifetime_action *actions;
     struct whole_policy *policy;
@@ -391,19 +389,6 @@ static enum kl_status policy_out(ProtobufCMessage *response, struct kluis_rotati
     return KL_OK;
 }
 
-static enum kluis_status ask_policy(struct kluis_client *client, const struct kl_ask *ask,
-                                    const void *message, struct kluis_rotation_policy **out)
-{
-    ProtobufCMessage *response = NULL;
-    enum kl_status st = kl_ask(client, ask, message, &response);
-
-    if (st == KL_OK && out != NULL) {
-        st = policy_out(response, out);
-    }
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
-}
-
 void kluis_rotation_policy_free(struct kluis_rotation_policy *policy)
 {
     kl_result_free(policy);
@@ -421,12 +406,9 @@ enum kluis_status kluis_key_get_rotation_policy(struct kluis_client *client, con
     kl_begin();
     st = kl_object_require(client, vault, name);
     st = st == KL_OK ? kl_require(out, "out") : st;
-    if (st != KL_OK) {
-        return kl_finish(st);
-    }
     message.vault = kl_pb_text(vault);
     message.name = kl_pb_text(name);
-    return ask_policy(client, &ask, &message, out);
+    return kl_ask_and_finish(client, &ask, st, &message, policy_out, out);
 }
 
 enum kluis_status kluis_key_set_rotation_policy(struct kluis_client *client, const char *vault,
@@ -456,7 +438,7 @@ enum kluis_status kluis_key_set_rotation_policy(struct kluis_client *client, con
     wanted.actions = actions.list;
     wanted.n_actions = policy->actions_n;
     wanted.expires_after = kl_pb_text_or_empty(policy->expires_after);
-    end = ask_policy(client, &ask, &message, out);
+    end = kl_ask_and_finish(client, &ask, st, &message, policy_out, out);
     kl_actions_done(&actions);
     return end;
 }

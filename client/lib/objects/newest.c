@@ -4,7 +4,7 @@
  * them, all pages are read and sorted, keeping only as many versions as were requested.
  */
 #include "client/lib/client.h"
-#include "client/lib/objects/objects.h"
+#include "client/lib/results.h"
 
 #include <stdlib.h>
 
@@ -60,31 +60,23 @@ static enum kl_status take_page(struct search *s, const Kluis__V1__SecretListVer
 
 static enum kl_status read_page(struct search *s)
 {
+    const struct kl_ask ask = {KL_RPC(Secrets, ListVersions), s->vault,
+                               kl_client_left_ms(s->deadline_us)};
     Kluis__V1__SecretListVersionsRequest message = KLUIS__V1__SECRET_LIST_VERSIONS_REQUEST__INIT;
-    struct kl_request request = {.method = kl_secrets.methods[KL_OBJECT_LIST_VERSIONS]};
-    const Kluis__V1__SecretListVersionsResponse *page;
     ProtobufCMessage *response = NULL;
     enum kl_status st;
 
-    request.timeout_ms = kl_client_left_ms(s->deadline_us);
-    kl_route_key('s', s->vault, request.key);
     message.vault = kl_pb_text(s->vault);
     message.name = kl_pb_text(s->name);
     message.page_size =
         s->newest_first && s->want - s->n < KL_PAGE_MAX ? (uint32_t)(s->want - s->n) : KL_PAGE_MAX;
     message.page_token = s->token;
     message.newest_first = s->newest_first;
-    st = kl_request_pack(&request, &message, KL_CLIENT_REQUEST_MAX);
+    st = kl_ask(s->client, &ask, &message, &response);
     if (st == KL_OK) {
-        st = kl_request_run(s->client, &request,
-                            &kluis__v1__secret_list_versions_response__descriptor, &response);
-    }
-    page = (const Kluis__V1__SecretListVersionsResponse *)response;
-    if (st == KL_OK) {
-        st = take_page(s, page);
+        st = take_page(s, (const Kluis__V1__SecretListVersionsResponse *)response);
     }
     kl_pb_wipe_free(response, &kl_pb_allocator);
-    kl_buf_wipe(&request.payload);
     return st;
 }
 

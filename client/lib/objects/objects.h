@@ -56,8 +56,7 @@ struct kl_kind {
     void (*tell)(void (*done)(void), void *arg, enum kl_status status, ProtobufCMessage *one,
                  bool whole, const char *text);
 };
-extern const struct kl_kind kl_secrets;      /* defined in secrets.c */
-extern const struct kl_kind kl_certificates; /* defined in certificates.c */
+extern const struct kl_kind kl_secrets; /* defined in secrets.c */
 
 struct kl_object { /* identifies an object; all strings are borrowed */
     const struct kl_kind *kind;

@@ -31,27 +31,32 @@ static enum kl_status require(const struct kluis_client *client, const struct of
     return st == KL_OK ? kl_require(of->version, "version") : st;
 }
 
-/* ---- delete ---- */
-
-static enum kl_status delete_one(struct kluis_client *client, const struct of *of,
-                                 uint64_t *purge_ms)
+/* Deletes, recovers or purges one version. The three requests have compatible layouts. `purge_ms` must
+ * be NULL except for a deletion. */
+static enum kluis_status on_version(struct kluis_client *client, const struct of *of,
+                                    const struct kl_method *const *methods, uint64_t *purge_ms)
 {
     Kluis__V1__VersionDeleteRequest message = KLUIS__V1__VERSION_DELETE_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
-    enum kl_status st = require(client, of);
+    enum kl_status st;
 
-    if (st == KL_OK) {
-        message.vault = kl_pb_text(of->vault);
-        message.name = kl_pb_text(of->name);
-        message.version = kl_pb_text(of->version);
-        st = ask(client, of, delete_version, &message, &response);
+    kl_begin();
+    st = require(client, of);
+    if (st != KL_OK) {
+        return kl_finish(st);
     }
+    message.vault = kl_pb_text(of->vault);
+    message.name = kl_pb_text(of->name);
+    message.version = kl_pb_text(of->version);
+    st = ask(client, of, methods, &message, &response);
     if (st == KL_OK && purge_ms != NULL) {
         *purge_ms = ((const Kluis__V1__VersionDeleteResponse *)response)->scheduled_purge_ms;
     }
     kl_pb_wipe_free(response, &kl_pb_allocator);
-    return st;
+    return kl_finish(st);
 }
+
+/* ---- delete ---- */
 
 enum kluis_status kluis_version_delete(struct kluis_client *client, const char *kind,
                                        const char *vault, const char *name, const char *version,
@@ -60,8 +65,7 @@ enum kluis_status kluis_version_delete(struct kluis_client *client, const char *
     KL_USE_CLIENT(client);
     const struct of of = {kind, vault, name, version, timeout_ms};
 
-    kl_begin();
-    return kl_finish(delete_one(client, &of, purge_ms));
+    return on_version(client, &of, delete_version, purge_ms);
 }
 
 static enum kl_status keep_newest(struct kluis_client *client, const struct of *of, uint32_t keep,
@@ -119,22 +123,6 @@ enum kluis_status kluis_version_keep_newest(struct kluis_client *client, const c
 
 /* ---- recover, purge ---- */
 
-static enum kl_status recover(struct kluis_client *client, const struct of *of)
-{
-    Kluis__V1__VersionRecoverRequest message = KLUIS__V1__VERSION_RECOVER_REQUEST__INIT;
-    ProtobufCMessage *response = NULL;
-    enum kl_status st = require(client, of);
-
-    if (st == KL_OK) {
-        message.vault = kl_pb_text(of->vault);
-        message.name = kl_pb_text(of->name);
-        message.version = kl_pb_text(of->version);
-        st = ask(client, of, recover_version, &message, &response);
-    }
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return st;
-}
-
 enum kluis_status kluis_version_recover(struct kluis_client *client, const char *kind,
                                         const char *vault, const char *name, const char *version,
                                         uint32_t timeout_ms)
@@ -142,24 +130,7 @@ enum kluis_status kluis_version_recover(struct kluis_client *client, const char 
     KL_USE_CLIENT(client);
     const struct of of = {kind, vault, name, version, timeout_ms};
 
-    kl_begin();
-    return kl_finish(recover(client, &of));
-}
-
-static enum kl_status purge(struct kluis_client *client, const struct of *of)
-{
-    Kluis__V1__VersionPurgeRequest message = KLUIS__V1__VERSION_PURGE_REQUEST__INIT;
-    ProtobufCMessage *response = NULL;
-    enum kl_status st = require(client, of);
-
-    if (st == KL_OK) {
-        message.vault = kl_pb_text(of->vault);
-        message.name = kl_pb_text(of->name);
-        message.version = kl_pb_text(of->version);
-        st = ask(client, of, purge_version, &message, &response);
-    }
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return st;
+    return on_version(client, &of, recover_version, NULL);
 }
 
 enum kluis_status kluis_version_purge(struct kluis_client *client, const char *kind,
@@ -169,8 +140,7 @@ enum kluis_status kluis_version_purge(struct kluis_client *client, const char *k
     KL_USE_CLIENT(client);
     const struct of of = {kind, vault, name, version, timeout_ms};
 
-    kl_begin();
-    return kl_finish(purge(client, &of));
+    return on_version(client, &of, purge_version, NULL);
 }
 
 /* ---- list ---- */

@@ -24,7 +24,7 @@ void kluis_events_free(struct kluis_events *events)
     kl_result_free(events);
 }
 
-static enum kl_status take(ProtobufCMessage **message, struct kluis_events **out)
+static enum kl_status take(ProtobufCMessage **message, void *out)
 {
     const Kluis__V1__EventListResponse *r = (const Kluis__V1__EventListResponse *)*message;
     struct result *result =
@@ -48,25 +48,19 @@ static enum kl_status take(ProtobufCMessage **message, struct kluis_events **out
         };
     }
     result->events = (struct kluis_events){result->items, r->n_events, r->position, r->more};
-    *out = &result->events;
+    *(struct kluis_events **)out = &result->events;
     return KL_OK;
 }
 
-static enum kl_status ask(struct kluis_client *client, Kluis__V1__EventListRequest *message,
-                          const char *vault, uint32_t timeout_ms, struct kluis_events **out)
+static enum kluis_status ask(struct kluis_client *client, Kluis__V1__EventListRequest *message,
+                             const char *vault, uint32_t timeout_ms, struct kluis_events **out)
 {
     const struct kl_ask ask = {KL_RPC(Events, List), vault, timeout_ms};
-    ProtobufCMessage *response = NULL;
     enum kl_status st = kl_object_require(client, vault, "");
 
     st = st == KL_OK ? kl_require(out, "out") : st;
-    if (st == KL_OK) {
-        message->vault = kl_pb_text(vault);
-        st = kl_ask(client, &ask, message, &response);
-    }
-    st = st == KL_OK ? take(&response, out) : st;
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return st;
+    message->vault = kl_pb_text(vault);
+    return kl_ask_and_finish(client, &ask, st, message, take, out);
 }
 
 enum kluis_status kluis_events_list(struct kluis_client *client, const char *vault,
@@ -79,7 +73,7 @@ enum kluis_status kluis_events_list(struct kluis_client *client, const char *vau
     kl_begin();
     message.after = kl_pb_text_or_empty(after);
     message.page_size = max;
-    return kl_finish(ask(client, &message, vault, timeout_ms, out));
+    return ask(client, &message, vault, timeout_ms, out);
 }
 
 enum kluis_status kluis_events_now(struct kluis_client *client, const char *vault,
@@ -90,7 +84,7 @@ enum kluis_status kluis_events_now(struct kluis_client *client, const char *vaul
 
     kl_begin();
     message.now = true;
-    return kl_finish(ask(client, &message, vault, timeout_ms, out));
+    return ask(client, &message, vault, timeout_ms, out);
 }
 
 /* ---- one call that waits for events ---- */

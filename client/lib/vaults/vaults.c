@@ -1,21 +1,28 @@
 /* Implements the blocking functions that manage vaults, through the Vaults RPC service. */
-#include "client/lib/request.h"
+#include "client/lib/results.h"
 
-/* Runs a request that returns a vault. Every such response has the vault in field 1, so
- * VaultGetResponse can decode all of them. */
-static enum kl_status run_vault(struct kluis_client *client, struct kl_request *request,
+/* Sends a request for the vault `name`, which returns that vault. Every such response has the vault
+ * in field 1, so VaultGetResponse can decode all of them. */
+static enum kl_status ask_vault(struct kluis_client *client, const struct kl_method *method,
+                                const char *name, const void *message, uint32_t timeout_ms,
                                 struct kluis_vault **out)
 {
+    struct kl_request request = {.method = method, .timeout_ms = timeout_ms};
     ProtobufCMessage *response = NULL;
-    enum kl_status st =
-        kl_request_run(client, request, &kluis__v1__vault_get_response__descriptor, &response);
+    enum kl_status st = kl_request_pack(&request, message, KL_CLIENT_REQUEST_MAX);
 
+    kl_route_key('v', name, request.key);
+    if (st == KL_OK) {
+        st =
+            kl_request_run(client, &request, &kluis__v1__vault_get_response__descriptor, &response);
+    }
     if (st == KL_OK && out != NULL) {
         const Kluis__V1__Vault *vault = ((Kluis__V1__VaultGetResponse *)response)->vault;
 
         st = vault == NULL ? KL_PROTOCOL : kl_vault_out(vault, out);
     }
     kl_pb_wipe_free(response, &kl_pb_allocator);
+    kl_buf_wipe(&request.payload);
     return st;
 }
 
@@ -25,24 +32,10 @@ static enum kl_status named(struct kluis_client *client, const struct kl_method 
                             const char *name, uint32_t timeout_ms, struct kluis_vault **out)
 {
     Kluis__V1__VaultGetRequest message = KLUIS__V1__VAULT_GET_REQUEST__INIT;
-    struct kl_request request = {.method = method, .timeout_ms = timeout_ms};
-    enum kl_status st;
+    const enum kl_status st = kl_object_require(client, "", name);
 
-    st = kl_require(client, "client");
-    if (st == KL_OK) {
-        st = kl_require(name, "name");
-    }
-    if (st != KL_OK) {
-        return st;
-    }
     message.name = kl_pb_text(name);
-    kl_route_key('v', name, request.key);
-    st = kl_request_pack(&request, &message, KL_CLIENT_REQUEST_MAX);
-    if (st == KL_OK) {
-        st = run_vault(client, &request, out);
-    }
-    kl_buf_wipe(&request.payload);
-    return st;
+    return st == KL_OK ? ask_vault(client, method, name, &message, timeout_ms, out) : st;
 }
 
 /* Converts the firewall of the call's options. The message borrows its strings. */
@@ -57,10 +50,9 @@ static enum kl_status firewall_in(const struct kluis_firewall *from, Kluis__V1__
             return kl_require(NULL, "ip_rules");
         }
     }
-    to->default_action = kl_pb_text(from->default_action == NULL ? "" : from->default_action);
-    to->bypass = kl_pb_text(from->bypass == NULL ? "" : from->bypass);
-    to->public_network_access =
-        kl_pb_text(from->public_network_access == NULL ? "" : from->public_network_access);
+    to->default_action = kl_pb_text_or_empty(from->default_action);
+    to->bypass = kl_pb_text_or_empty(from->bypass);
+    to->public_network_access = kl_pb_text_or_empty(from->public_network_access);
     to->ip_rules = (char **)(uintptr_t)from->ip_rules; /* Packing only reads them. */
     to->n_ip_rules = from->ip_rules_n;
     return KL_OK;
@@ -98,7 +90,7 @@ static enum kl_status create(struct kluis_client *client, const char *name,
     static const struct kluis_vault_options defaults;
     Kluis__V1__VaultCreateRequest message = KLUIS__V1__VAULT_CREATE_REQUEST__INIT;
     Kluis__V1__Firewall firewall = KLUIS__V1__FIREWALL__INIT;
-    struct kl_request request = {.method = KL_RPC(Vaults, Create), .timeout_ms = timeout_ms};
+    const struct kl_method *method = KL_RPC(Vaults, Create);
     const struct kluis_vault_options *o = options == NULL ? &defaults : options;
     struct kl_tag_array tags = {NULL, NULL};
     enum kl_status st = kl_require(client, "client");
@@ -107,7 +99,7 @@ static enum kl_status create(struct kluis_client *client, const char *name,
         st = kl_require(name, "name");
     }
     if (st == KL_OK && call->firewall != NULL) {
-        request.method = KL_RPC(Vaults, CreateWithFirewall);
+        method = KL_RPC(Vaults, CreateWithFirewall);
         message.firewall = &firewall;
         st = firewall_in(call->firewall, &firewall);
         if (firewall.n_ip_rules != 0 && firewall.default_action[0] == '\0') {
@@ -121,22 +113,17 @@ static enum kl_status create(struct kluis_client *client, const char *name,
         return st;
     }
     message.name = kl_pb_text(name);
-    message.subscription = kl_pb_text(o->subscription == NULL ? "" : o->subscription);
-    message.resource_group = kl_pb_text(o->resource_group == NULL ? "" : o->resource_group);
-    message.location = kl_pb_text(o->location == NULL ? "" : o->location);
+    message.subscription = kl_pb_text_or_empty(o->subscription);
+    message.resource_group = kl_pb_text_or_empty(o->resource_group);
+    message.location = kl_pb_text_or_empty(o->location);
     message.retention_days = o->retention_days;
     message.purge_protection = o->purge_protection;
     message.role_based = access->role_based;
     message.purge_approvals = access->purge_approvals;
     message.tags = tags.list;
     message.n_tags = o->tags_n;
-    kl_route_key('v', name, request.key);
-    st = kl_request_pack(&request, &message, KL_CLIENT_REQUEST_MAX);
+    st = ask_vault(client, method, name, &message, timeout_ms, out);
     kl_tags_done(&tags);
-    if (st == KL_OK) {
-        st = run_vault(client, &request, out);
-    }
-    kl_buf_wipe(&request.payload);
     return st;
 }
 
@@ -216,36 +203,30 @@ enum kluis_status kluis_vault_purge(struct kluis_client *client, const char *nam
     return kl_finish(named(client, KL_RPC(Vaults, Purge), name, timeout_ms, NULL));
 }
 
-static enum kl_status list(struct kluis_client *client, const struct kl_method *method,
-                           uint32_t page_size, const char *token, uint32_t timeout_ms,
-                           struct kluis_vault_list **out)
+static enum kl_status page_out(ProtobufCMessage **response, void *result)
 {
-    Kluis__V1__VaultListRequest message = KLUIS__V1__VAULT_LIST_REQUEST__INIT;
-    struct kl_request request = {.method = method, .timeout_ms = timeout_ms};
-    ProtobufCMessage *response = NULL;
-    enum kl_status st = kl_require(client, "client");
+    const Kluis__V1__VaultListResponse *r = (const void *)*response;
 
+    return kl_vaults_out(r->vaults, r->n_vaults, r->next_page_token, result);
+}
+
+/* Runs List or ListDeleted, whose messages have the same layout. */
+static enum kluis_status list(struct kluis_client *client, const struct kl_method *method,
+                              uint32_t page_size, const char *token, uint32_t timeout_ms,
+                              struct kluis_vault_list **out)
+{
+    const struct kl_ask ask = {method, "", timeout_ms};
+    Kluis__V1__VaultListRequest message = KLUIS__V1__VAULT_LIST_REQUEST__INIT;
+    enum kl_status st;
+
+    kl_begin();
+    st = kl_require(client, "client");
     if (st == KL_OK) {
         st = kl_require(out, "out");
     }
-    if (st != KL_OK) {
-        return st;
-    }
     message.page_size = page_size;
-    message.page_token = kl_pb_text(token == NULL ? "" : token);
-    st = kl_request_pack(&request, &message, KL_CLIENT_REQUEST_MAX);
-    if (st == KL_OK) {
-        st = kl_request_run(client, &request, &kluis__v1__vault_list_response__descriptor,
-                            &response);
-    }
-    if (st == KL_OK) {
-        const Kluis__V1__VaultListResponse *r = (Kluis__V1__VaultListResponse *)response;
-
-        st = kl_vaults_out(r->vaults, r->n_vaults, r->next_page_token, out);
-    }
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    kl_buf_wipe(&request.payload);
-    return st;
+    message.page_token = kl_pb_text_or_empty(token);
+    return kl_ask_and_finish(client, &ask, st, &message, page_out, out);
 }
 
 enum kluis_status kluis_vault_list(struct kluis_client *client, uint32_t page_size,
@@ -253,8 +234,7 @@ enum kluis_status kluis_vault_list(struct kluis_client *client, uint32_t page_si
                                    struct kluis_vault_list **out)
 {
     KL_USE_CLIENT(client);
-    kl_begin();
-    return kl_finish(list(client, KL_RPC(Vaults, List), page_size, token, timeout_ms, out));
+    return list(client, KL_RPC(Vaults, List), page_size, token, timeout_ms, out);
 }
 
 enum kluis_status kluis_vault_list_deleted(struct kluis_client *client, uint32_t page_size,
@@ -262,8 +242,7 @@ enum kluis_status kluis_vault_list_deleted(struct kluis_client *client, uint32_t
                                            struct kluis_vault_list **out)
 {
     KL_USE_CLIENT(client);
-    kl_begin();
-    return kl_finish(list(client, KL_RPC(Vaults, ListDeleted), page_size, token, timeout_ms, out));
+    return list(client, KL_RPC(Vaults, ListDeleted), page_size, token, timeout_ms, out);
 }
 
 void kluis_vault_gap_free(struct kluis_vault_gap *gap)
@@ -276,9 +255,10 @@ void kluis_vault_gap_free(struct kluis_vault_gap *gap)
     }
 }
 
-static enum kl_status gap_out(const Kluis__V1__VaultListSkipResponse *r,
-                              struct kluis_vault_gap **out)
+static enum kl_status gap_out(ProtobufCMessage **response, void *result)
 {
+    const Kluis__V1__VaultListSkipResponse *r = (const void *)*response;
+    struct kluis_vault_gap **out = result;
     struct kluis_vault_gap *gap = kl_calloc(1, sizeof *gap);
     const bool more = r->next_page_token[0] != 0;
 
@@ -303,26 +283,15 @@ enum kluis_status kluis_vault_list_skip(struct kluis_client *client, bool delete
 {
     KL_USE_CLIENT(client);
     Kluis__V1__VaultListSkipRequest message = KLUIS__V1__VAULT_LIST_SKIP_REQUEST__INIT;
-    struct kl_request request = {.method = KL_RPC(Vaults, ListSkip), .timeout_ms = timeout_ms};
-    ProtobufCMessage *response = NULL;
+    const struct kl_ask ask = {KL_RPC(Vaults, ListSkip), "", timeout_ms};
     enum kl_status st;
 
     kl_begin();
     message.deleted = deleted;
-    message.page_token = kl_pb_text(token == NULL ? "" : token);
+    message.page_token = kl_pb_text_or_empty(token);
     st = kl_require(client, "client");
     st = st != KL_OK ? st : kl_require(out, "out");
-    st = st != KL_OK ? st : kl_request_pack(&request, &message, KL_CLIENT_REQUEST_MAX);
-    if (st == KL_OK) {
-        st = kl_request_run(client, &request, &kluis__v1__vault_list_skip_response__descriptor,
-                            &response);
-    }
-    if (st == KL_OK) {
-        st = gap_out((Kluis__V1__VaultListSkipResponse *)response, out);
-    }
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    kl_buf_wipe(&request.payload);
-    return kl_finish(st);
+    return kl_ask_and_finish(client, &ask, st, &message, gap_out, out);
 }
 
 static enum kl_status update_vault(struct kluis_client *client, const char *name,
@@ -332,7 +301,7 @@ static enum kl_status update_vault(struct kluis_client *client, const char *name
                                    struct kluis_vault **out)
 {
     Kluis__V1__VaultUpdateRequest message = KLUIS__V1__VAULT_UPDATE_REQUEST__INIT;
-    struct kl_request request = {.method = KL_RPC(Vaults, Update), .timeout_ms = timeout_ms};
+    const struct kl_method *method = KL_RPC(Vaults, Update);
     Kluis__V1__FirewallChange change = KLUIS__V1__FIREWALL_CHANGE__INIT;
     Kluis__V1__Firewall firewall = KLUIS__V1__FIREWALL__INIT;
     struct kl_tag_array tags = {NULL, NULL};
@@ -345,7 +314,7 @@ static enum kl_status update_vault(struct kluis_client *client, const char *name
         st = kl_require(update, "update");
     }
     if (st == KL_OK && call->firewall != NULL) {
-        request.method = KL_RPC(Vaults, UpdateWithFirewall);
+        method = KL_RPC(Vaults, UpdateWithFirewall);
         message.firewall = &change;
         change.settings = &firewall;
         st = change_in(call, &change);
@@ -365,13 +334,8 @@ static enum kl_status update_vault(struct kluis_client *client, const char *name
     message.set_role_based = access->set_role_based;
     message.role_based = access->role_based;
     message.purge_approvals = access->purge_approvals;
-    kl_route_key('v', name, request.key);
-    st = kl_request_pack(&request, &message, KL_CLIENT_REQUEST_MAX);
+    st = ask_vault(client, method, name, &message, timeout_ms, out);
     kl_tags_done(&tags);
-    if (st == KL_OK) {
-        st = run_vault(client, &request, out);
-    }
-    kl_buf_wipe(&request.payload);
     return st;
 }
 
@@ -380,19 +344,11 @@ static enum kl_status change_vault(struct kluis_client *client, const char *name
                                    Kluis__V1__VaultUpdateRequest *message, uint32_t timeout_ms,
                                    struct kluis_vault **out)
 {
-    struct kl_request request = {.method = KL_RPC(Vaults, Update), .timeout_ms = timeout_ms};
-    enum kl_status st = kl_require(client, "client");
+    const enum kl_status st = kl_object_require(client, name, "");
 
-    st = st == KL_OK ? kl_require(name, "vault") : st;
-    if (st != KL_OK) {
-        return st;
-    }
     message->name = kl_pb_text(name);
-    kl_route_key('v', name, request.key);
-    st = kl_request_pack(&request, message, KL_CLIENT_REQUEST_MAX);
-    st = st == KL_OK ? run_vault(client, &request, out) : st;
-    kl_buf_wipe(&request.payload);
-    return st;
+    return st == KL_OK ? ask_vault(client, KL_RPC(Vaults, Update), name, message, timeout_ms, out)
+                       : st;
 }
 
 enum kluis_status kluis_vault_set_version_deletion(struct kluis_client *client, const char *vault,

@@ -14,7 +14,7 @@ void kluis_webhooks_free(struct kluis_webhooks *webhooks)
     kl_result_free(webhooks);
 }
 
-static enum kl_status take(ProtobufCMessage **message, struct kluis_webhooks **out)
+static enum kl_status take(ProtobufCMessage **message, void *out)
 {
     const Kluis__V1__WebhookListResponse *r = (const void *)*message;
     struct result *result = kl_result_new(
@@ -45,7 +45,7 @@ static enum kl_status take(ProtobufCMessage **message, struct kluis_webhooks **o
         list[i] = &result->items[i];
     }
     result->webhooks = (struct kluis_webhooks){list, r->n_webhooks};
-    *out = &result->webhooks;
+    *(struct kluis_webhooks **)out = &result->webhooks;
     return KL_OK;
 }
 
@@ -56,7 +56,6 @@ enum kluis_status kluis_webhook_create(struct kluis_client *client, const char *
     KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Webhooks, Create), vault, timeout_ms};
     Kluis__V1__WebhookCreateRequest message = KLUIS__V1__WEBHOOK_CREATE_REQUEST__INIT;
-    ProtobufCMessage *response = NULL;
     enum kl_status st;
 
     kl_begin();
@@ -68,9 +67,7 @@ enum kluis_status kluis_webhook_create(struct kluis_client *client, const char *
     message.url = kl_pb_text(url);
     message.secret = kl_pb_text(secret);
     message.ca = kl_pb_text_or_empty(ca);
-    st = st == KL_OK ? kl_ask(client, &ask, &message, &response) : st;
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
+    return kl_ask_and_finish(client, &ask, st, &message, NULL, NULL);
 }
 
 enum kluis_status kluis_webhook_list(struct kluis_client *client, const char *vault,
@@ -79,17 +76,13 @@ enum kluis_status kluis_webhook_list(struct kluis_client *client, const char *va
     KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Webhooks, List), vault, timeout_ms};
     Kluis__V1__WebhookListRequest message = KLUIS__V1__WEBHOOK_LIST_REQUEST__INIT;
-    ProtobufCMessage *response = NULL;
     enum kl_status st;
 
     kl_begin();
     st = kl_object_require(client, vault, "");
     st = st == KL_OK ? kl_require(out, "out") : st;
     message.vault = kl_pb_text(vault);
-    st = st == KL_OK ? kl_ask(client, &ask, &message, &response) : st;
-    st = st == KL_OK ? take(&response, out) : st;
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
+    return kl_ask_and_finish(client, &ask, st, &message, take, out);
 }
 
 enum kluis_status kluis_webhook_delete(struct kluis_client *client, const char *vault,
@@ -98,16 +91,24 @@ enum kluis_status kluis_webhook_delete(struct kluis_client *client, const char *
     KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Webhooks, Delete), vault, timeout_ms};
     Kluis__V1__WebhookDeleteRequest message = KLUIS__V1__WEBHOOK_DELETE_REQUEST__INIT;
-    ProtobufCMessage *response = NULL;
     enum kl_status st;
 
     kl_begin();
     st = kl_object_require(client, vault, name);
     message.vault = kl_pb_text(vault);
     message.name = kl_pb_text(name);
-    st = st == KL_OK ? kl_ask(client, &ask, &message, &response) : st;
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
+    return kl_ask_and_finish(client, &ask, st, &message, NULL, NULL);
+}
+
+static enum kl_status answer_out(ProtobufCMessage **response, void *result)
+{
+    const Kluis__V1__WebhookTestResponse *r = (const void *)*response;
+    struct kluis_webhook_answer *out = result;
+
+    out->delivered = r->error[0] == '\0';
+    out->http_status = r->http_status;
+    (void)snprintf(out->error, sizeof out->error, "%s", r->error);
+    return KL_OK;
 }
 
 enum kluis_status kluis_webhook_test(struct kluis_client *client, const char *vault,
@@ -117,7 +118,6 @@ enum kluis_status kluis_webhook_test(struct kluis_client *client, const char *va
     KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Webhooks, Test), vault, timeout_ms};
     Kluis__V1__WebhookTestRequest message = KLUIS__V1__WEBHOOK_TEST_REQUEST__INIT;
-    ProtobufCMessage *response = NULL;
     enum kl_status st;
 
     kl_begin();
@@ -125,14 +125,5 @@ enum kluis_status kluis_webhook_test(struct kluis_client *client, const char *va
     st = st == KL_OK ? kl_require(out, "out") : st;
     message.vault = kl_pb_text(vault);
     message.name = kl_pb_text(name);
-    st = st == KL_OK ? kl_ask(client, &ask, &message, &response) : st;
-    if (st == KL_OK) {
-        const Kluis__V1__WebhookTestResponse *r = (const void *)response;
-
-        out->delivered = r->error[0] == '\0';
-        out->http_status = r->http_status;
-        (void)snprintf(out->error, sizeof out->error, "%s", r->error);
-    }
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_finish(st);
+    return kl_ask_and_finish(client, &ask, st, &message, answer_out, out);
 }
