@@ -33,7 +33,7 @@ function archiveProblems(groups) {
   return [...texts.values(), heldUp && 'No write is archived while the cluster metadata has no leader.'];
 }
 
-// A node whose status could not be read has no problems, only the reason of its health check.
+// A node whose status could not be read lists no problems, and has only the reason of its health check.
 function problemsOf({ problems, trouble, certificateExpires }) {
   if (problems.length > 0) return problems.map(({ message, advice }) => `${message}. ${advice}`);
   return [trouble && `${trouble}.`, endsSoon(certificateExpires) && `the certificate expires in less than ${CERTIFICATE_DAYS} days.`].filter(Boolean);
