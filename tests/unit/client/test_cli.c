@@ -745,7 +745,7 @@ TEST(cli, lists_are_complete)
 }
 
 /* Serves four versions on two pages in id order. They were created second, last, first and
- * third. */
+ * third, and were stored below feature level 3, so the node cannot sort them. */
 static void serve_versions(struct fake_call *c)
 {
     static const uint64_t created_s[] = {2, 4, 1, 3};
@@ -759,6 +759,11 @@ static void serve_versions(struct fake_call *c)
     bool first;
 
     CHECK(request != NULL);
+    if (request->newest_first) {
+        fake_status(c, KL_UNIMPLEMENTED);
+        kluis__v1__secret_list_versions_request__free_unpacked(request, NULL);
+        return;
+    }
     first = request->page_token[0] == '\0';
     for (size_t i = 0; i < 2; i++) {
         attributes[i].created_ms = created_s[first ? i : i + 2] * 1000;
