@@ -7,7 +7,7 @@ kluis_library(kl_client
   cache/cache.c cache/changes.c cache/store.c
   objects/certificates.c objects/issuers.c objects/key_use.c objects/keys.c objects/newest.c objects/objects.c
   objects/crl.c
-  objects/secrets.c objects/versions.c
+  objects/secrets.c objects/signing_requests.c objects/versions.c
   transport/attempt.c transport/call.c transport/connection.c transport/message.c transport/reach.c transport/receive.c
   inherited.c transport/emergency.c transport/regions.c transport/route.c transport/spread.c
   transport/timer.c transport/work.c

@@ -16,6 +16,8 @@ void kl_result_free(void *result);
 /* Converts a message into a result that owns it. `message` points to the message pointer, which
  * becomes NULL, and `result` points to the pointer that receives the result. */
 typedef enum kl_status (*kl_take_fn)(void *message, void *result);
+/* Converts a certificate's signing request, as a kl_take_fn. Defined in signing_requests.c. */
+KL_MUST_USE enum kl_status kl_signing_request_take(void *message, void *result);
 /* Builds a public list from an array of n message pointers and the token of the next page ("" after
  * the last page). `out` points to the caller's list pointer, which is written only on KL_OK. */
 KL_MUST_USE enum kl_status kl_result_page(void *messages, size_t n, const char *token,
