@@ -1,7 +1,4 @@
-/*
- * Decides which events a filter of the event feed selects. Nodes apply filters, and the library
- * applies them to the replies of earlier releases, which ignore them.
- */
+/* Decides which events a filter of the event feed selects. */
 #ifndef KL_EVENT_FILTER_H
 #define KL_EVENT_FILTER_H
 

@@ -6,9 +6,8 @@
 static const struct {
     const char *name;
     enum kl_status status;
-    const char *fragment;
 } rows[KL_REASONS] = {
-#define KL_REASON(name, status, fragment) [KL_REASON_##name] = {#name, KL_##status, fragment},
+#define KL_REASON(name, status) [KL_REASON_##name] = {#name, KL_##status},
 #include "common/reason.def"
 #undef KL_REASON
 };
@@ -23,20 +22,10 @@ const char *kl_reason_name(enum kl_status status, enum kl_reason reason)
     return applies(status, reason) ? rows[reason].name : kl_status_name(status);
 }
 
-const char *kl_reason_fragment(enum kl_status status, enum kl_reason reason)
-{
-    return applies(status, reason) ? rows[reason].fragment : "";
-}
-
-enum kl_reason kl_reason_of_reply(enum kl_status status, const char *name, const char *message)
+enum kl_reason kl_reason_of_reply(enum kl_status status, const char *name)
 {
     for (int i = KL_REASON_NONE + 1; i < KL_REASONS; i++) {
-        const char *fragment = rows[i].fragment;
-        const bool matches = name[0] != '\0'
-                                 ? strcmp(name, rows[i].name) == 0
-                                 : fragment[0] != '\0' && strstr(message, fragment) != NULL;
-
-        if (matches && rows[i].status == status) {
+        if (rows[i].status == status && strcmp(name, rows[i].name) == 0) {
             return (enum kl_reason)i;
         }
     }

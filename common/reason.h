@@ -9,7 +9,7 @@
 
 enum kl_reason {
     KL_REASON_NONE, /* The status is the whole reason. */
-#define KL_REASON(name, status, fragment) KL_REASON_##name,
+#define KL_REASON(name, status) KL_REASON_##name,
 #include "common/reason.def"
 #undef KL_REASON
     KL_REASONS
@@ -19,13 +19,9 @@ enum kl_reason {
  * status, returns the name of the status. */
 const char *kl_reason_name(enum kl_status status, enum kl_reason reason);
 
-/* Returns the static text that older clients look for in the message of this error, or "". */
-const char *kl_reason_fragment(enum kl_status status, enum kl_reason reason);
-
-/* Returns the reason of a failed reply, given its reason and message fields. An empty name means
- * that the node is of an older release, and then the message decides. A name that this release
- * does not know gives KL_REASON_NONE. */
-enum kl_reason kl_reason_of_reply(enum kl_status status, const char *name, const char *message);
+/* Returns the reason that a failed reply names. A name that this release does not know gives
+ * KL_REASON_NONE. */
+enum kl_reason kl_reason_of_reply(enum kl_status status, const char *name);
 
 /* Returns true if a login's error and its field mean that failed logins have caused a delay. The
  * error has no reason code, and other limits name other fields. */

@@ -103,7 +103,7 @@ static const char *unknown_outcome_advice(const struct kl_cli *cli, enum kluis_s
 int kl_cli_failed(struct kl_cli *cli, enum kluis_status status)
 {
     struct kl_cli_cause cause = cli->failure != NULL ? cli->failure_cause : kl_cli_last_cause();
-    const enum kl_reason reason = kl_reason_of_reply((enum kl_status)status, cause.reason, "");
+    const enum kl_reason reason = kl_reason_of_reply((enum kl_status)status, cause.reason);
     const char *message = message_of(cli, status);
     const char *unknown = unknown_outcome_advice(cli, status, &cause);
     const char *hint = kl_cli_find_hint(cli, status, reason, cause.field);

@@ -41,7 +41,7 @@ static void use_failed(struct kl_exchange *x, const char *doing, enum kl_status 
         not_permitted(x, doing, "The key of a CA signs only certificates and revocation lists.");
     } else if (strcmp(field, "version") != 0) {
         not_permitted(x, doing, "This key type does not support the operation.");
-    } else if (kl_reason_of_reply(status, reply->reason, reply->message) == KL_REASON_KEY_EXPIRED) {
+    } else if (kl_reason_of_reply(status, reply->reason) == KL_REASON_KEY_EXPIRED) {
         kl_gate_refuse(x, 403, "Forbidden", "KeyExpired",
                        "Operation %s is not allowed on an expired key.", doing);
     } else {

@@ -8,7 +8,7 @@
 #include <assert.h>
 #include <stdio.h>
 
-enum { TEXT_MAX = 448, FRAGMENT_MAX = 48, PAYLOAD_FIELD = 6, WIRE_BYTES = 2, VARINT_MAX = 10 };
+enum { TEXT_MAX = 448, PAYLOAD_FIELD = 6, WIRE_BYTES = 2, VARINT_MAX = 10 };
 
 static uint32_t retry_after_ms(enum kl_status st)
 {
@@ -34,8 +34,7 @@ size_t kl_reply_pack_error(const struct kl_answer *answer, uint8_t out[KL_REPLY_
     Kluis__V1__FieldError error = KLUIS__V1__FIELD_ERROR__INIT;
     Kluis__V1__FieldError *errors[1] = {&error};
     Kluis__V1__LeaderHint hint = KLUIS__V1__LEADER_HINT__INIT;
-    char message[TEXT_MAX + FRAGMENT_MAX];
-    const char *fragment = kl_reason_fragment(answer->status, answer->reason);
+    char message[TEXT_MAX];
 
     (void)snprintf(message, TEXT_MAX, "%s", info->text);
     if (answer->field != NULL && answer->field[0] != 0) {
@@ -54,11 +53,6 @@ size_t kl_reply_pack_error(const struct kl_answer *answer, uint8_t out[KL_REPLY_
         } else if (strcmp(error.field, "blob") != 0) {
             (void)snprintf(message, TEXT_MAX, "%s: %s", error.field, error.limit);
         }
-    }
-    /* Clients without reason codes recognize the error by this fragment, so append it if it is
-     * missing. */
-    if (strstr(message, fragment) == NULL) {
-        (void)snprintf(message + strlen(message), FRAGMENT_MAX, " (%s)", fragment);
     }
     if (answer->hint) {
         hint.group = answer->group;
