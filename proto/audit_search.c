@@ -3,8 +3,6 @@
 
 #include "common/hash.h"
 #include "common/limits.h"
-
-#include "common/limits.h"
 #include "common/names.h"
 #include "common/os/datetime.h"
 
@@ -125,9 +123,6 @@ bool kl_audit_gap(const struct kl_audit_query *q, enum kl_audit_gap kind, uint64
     } kinds[KL_GAP_KINDS] = {
         [KL_GAP_UNREACHABLE] = {"unreachable", "the node does not answer"},
         [KL_GAP_FAILED] = {"failed", "the search failed on the node"},
-        [KL_GAP_OLDER_RELEASE] = {"older_release",
-                                  "the node runs an older release, which searches only the live "
-                                  "vaults that it holds and does not report its gaps"},
         [KL_GAP_NO_FILE] = {"no_file", "the node keeps no audit file"},
         [KL_GAP_REMOVED] = {"removed", "the node was removed from the cluster"},
         [KL_GAP_REPLACED] = {"replaced", "the node was replaced or restored without its audit log"},
@@ -166,10 +161,7 @@ bool kl_audit_gap_of_reply(const struct kl_audit_query *q, enum kl_status st,
 {
     switch (st) {
     case KL_OK:
-        return (page->no_file || !page->filtered) &&
-               kl_audit_gap(q, page->no_file ? KL_GAP_NO_FILE : KL_GAP_OLDER_RELEASE, 0, 0, out);
-    case KL_UNIMPLEMENTED:
-        return kl_audit_gap(q, KL_GAP_OLDER_RELEASE, 0, 0, out);
+        return page->no_file && kl_audit_gap(q, KL_GAP_NO_FILE, 0, 0, out);
     case KL_UNAVAILABLE:
     case KL_TIMEOUT:
         return kl_audit_gap(q, KL_GAP_UNREACHABLE, 0, 0, out);
@@ -192,22 +184,15 @@ void kl_audit_gap_extend(Kluis__V1__AuditGap *gap, const Kluis__V1__AuditGap *ot
 
 /* ---- merging ---- */
 
-const char *kl_audit_next_token(const struct kl_audit_query *q, const struct kl_audit_cursor *c)
+const char *kl_audit_next_token(const struct kl_audit_cursor *c)
 {
-    uint64_t reached_ms;
-
     if (c->page == NULL) {
         return "";
     }
     if (c->taken < c->page->n_records) {
         return c->page->records[c->taken]->page_token;
     }
-    /* An earlier release does not stop at the start of the period. */
-    reached_ms = kl_audit_time_ms(c->page->reached);
-    return reached_ms != 0 &&
-                   reached_ms + KL_AUDIT_DISORDER_MS + KL_AUDIT_REFUSED_MS < q->filter.since_ms
-               ? ""
-               : c->page->next_page_token;
+    return c->page->next_page_token;
 }
 
 const char *kl_audit_next_time(const struct kl_audit_cursor *c)
@@ -251,19 +236,14 @@ static size_t prefer_original(const struct kl_audit_cursor *cursors, size_t n, s
     return i;
 }
 
-size_t kl_audit_newest(const struct kl_audit_query *q, struct kl_audit_cursor *cursors, size_t n)
+size_t kl_audit_newest(const struct kl_audit_cursor *cursors, size_t n)
 {
     size_t best = n;
 
     for (size_t i = 0; i < n; i++) {
-        struct kl_audit_cursor *c = &cursors[i];
+        const struct kl_audit_cursor *c = &cursors[i];
 
-        while (c->page != NULL && !c->page->filtered && c->taken < c->page->n_records &&
-               kl_audit_match(q, c->page->records[c->taken]) == KL_AUDIT_NO_MATCH) {
-            c->taken++;
-        }
-        if (c->page != NULL && kl_audit_next_token(q, c)[0] != '\0' &&
-            (best == n || comes_first(c, &cursors[best]))) {
+        if (kl_audit_next_token(c)[0] != '\0' && (best == n || comes_first(c, &cursors[best]))) {
             best = i;
         }
     }

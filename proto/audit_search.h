@@ -77,7 +77,6 @@ uint64_t kl_audit_time_ms(const char *text);
 enum kl_audit_gap {
     KL_GAP_UNREACHABLE,
     KL_GAP_FAILED,
-    KL_GAP_OLDER_RELEASE,
     KL_GAP_NO_FILE,
     KL_GAP_REMOVED,
     KL_GAP_REPLACED,
@@ -94,8 +93,8 @@ enum kl_audit_gap {
  * time of 0 leaves that end open. The strings in *out are static. */
 bool kl_audit_gap(const struct kl_audit_query *q, enum kl_audit_gap kind, uint64_t from_ms,
                   uint64_t until_ms, Kluis__V1__AuditGap *out);
-/* Describes the gap that a failed call, or a page without a file or from an earlier release,
- * implies. Returns false if there is none. `page` is read only with KL_OK. */
+/* Describes the gap that a failed call or a page without a file implies.
+ * Returns false if there is none. `page` is read only with KL_OK. */
 bool kl_audit_gap_of_reply(const struct kl_audit_query *q, enum kl_status st,
                            const Kluis__V1__AuditListResponse *page, Kluis__V1__AuditGap *out);
 /* Extends a gap's period to include another gap. */
@@ -109,10 +108,10 @@ struct kl_audit_cursor {
     size_t taken;
 };
 /* Returns the page token for the node's remaining records, or "" if it has none. */
-const char *kl_audit_next_token(const struct kl_audit_query *q, const struct kl_audit_cursor *c);
-/* Returns the index of the cursor with the newest remaining match, or n if none remains. If that
+const char *kl_audit_next_token(const struct kl_audit_cursor *c);
+/* Returns the index of the cursor with the newest remaining record, or n if none remains. If that
  * cursor is at the end of its page, the order depends on the node's next page. */
-size_t kl_audit_newest(const struct kl_audit_query *q, struct kl_audit_cursor *cursors, size_t n);
+size_t kl_audit_newest(const struct kl_audit_cursor *cursors, size_t n);
 /* Returns an upper bound for the time of the next record of a cursor that has a page. */
 const char *kl_audit_next_time(const struct kl_audit_cursor *c);
 

@@ -229,7 +229,7 @@ static void fetch_page(struct search *s, size_t i)
     Kluis__V1__AuditGap gap;
     enum kluis_status st;
 
-    s->request.page_token = kl_cli_pb(kl_audit_next_token(&s->query, &s->cursors[i]));
+    s->request.page_token = kl_cli_pb(kl_audit_next_token(&s->cursors[i]));
     st = ask(s, s->method, source->address, &page);
     /* A follower may not have applied a new vault or permission yet. */
     for (int n = 0; n < RETRIES_MAX && (st == KLUIS_VAULT_NOT_FOUND || st == KLUIS_FORBIDDEN);
@@ -376,7 +376,7 @@ static int merge(struct search *s)
         }
     }
     while (code == KL_CLI_OK && s->found < max) {
-        const size_t i = kl_audit_newest(&s->query, s->cursors, s->n);
+        const size_t i = kl_audit_newest(s->cursors, s->n);
         struct kl_audit_cursor *c = &s->cursors[i];
 
         if (i == s->n) {

@@ -319,7 +319,7 @@ static json_t *merge(struct search *s, const Kluis__V1__AuditListResponse *first
     json_t *values = json_array();
 
     while (json_array_size(values) < KL_PAGE_MAX) {
-        const size_t i = kl_audit_newest(&s->query, s->cursors, s->n);
+        const size_t i = kl_audit_newest(s->cursors, s->n);
         struct kl_audit_cursor *c = &s->cursors[i];
         const Kluis__V1__AuditRecord *r;
 
@@ -347,7 +347,7 @@ static json_t *next_link(struct kl_exchange *x, const struct search *s)
     char memory[2 * sizeof s->memory];
 
     for (size_t i = 0; i < s->n; i++) {
-        const char *next = kl_audit_next_token(&s->query, &s->cursors[i]);
+        const char *next = kl_audit_next_token(&s->cursors[i]);
 
         if (next[0] != '\0') {
             token = kl_gate_text(x, "%s.%" PRIu64 "-%s", token, s->nodes[i]->node_id, next);

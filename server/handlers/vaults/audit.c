@@ -496,8 +496,8 @@ static enum kl_status read_page(struct kl_call *call, struct page *p)
 static char *joint_token(struct page *p, const struct kl_audit_cursor cursors[2])
 {
     static const char end[] = "ffffffffffffffff0000000000000000";
-    const char *own = kl_audit_next_token(&p->query, &cursors[0]);
-    const char *copies = kl_audit_next_token(&p->query, &cursors[1]);
+    const char *own = kl_audit_next_token(&cursors[0]);
+    const char *copies = kl_audit_next_token(&cursors[1]);
     char text[4 * PLACE_LEN + 1];
 
     (void)snprintf(text, sizeof text, "%s%s", own[0] == '\0' ? end : own,
@@ -509,10 +509,10 @@ static char *joint_token(struct page *p, const struct kl_audit_cursor cursors[2]
 static void merge_pages(struct page *p, struct kl_audit_cursor cursors[2])
 {
     Kluis__V1__AuditListResponse *r = p->r;
-    size_t i = kl_audit_newest(&p->query, cursors, 2);
+    size_t i = kl_audit_newest(cursors, 2);
 
     for (; i < 2 && r->n_records < p->max && cursors[i].taken < cursors[i].page->n_records;
-         i = kl_audit_newest(&p->query, cursors, 2)) {
+         i = kl_audit_newest(cursors, 2)) {
         char *token = joint_token(p, cursors);
 
         r->records[r->n_records] = cursors[i].page->records[cursors[i].taken++];

@@ -421,32 +421,6 @@ TEST(search, mixed_summary)
     CHECK(kl_audit_query_read("team", &f, &q) && kl_audit_match(&q, &r) == KL_AUDIT_NO_MATCH);
 }
 
-/* The merge filters the page of an earlier release, whose coverage is unknown. */
-TEST(search, earlier_release)
-{
-    Kluis__V1__AuditRecord key = KLUIS__V1__AUDIT_RECORD__INIT, secret;
-    Kluis__V1__AuditRecord *records[] = {&key, &secret, &key};
-    Kluis__V1__AuditListResponse page = KLUIS__V1__AUDIT_LIST_RESPONSE__INIT;
-    Kluis__V1__AuditFilter f = KLUIS__V1__AUDIT_FILTER__INIT;
-    struct kl_audit_cursor cursor = {.page = &page};
-    Kluis__V1__AuditGap gap;
-    struct kl_audit_query q;
-
-    key.object = key.page_token = TEXT("db");
-    secret = key;
-    key.operation = TEXT("KeyGet");
-    secret.operation = TEXT("SecretGet");
-    page.records = records;
-    page.n_records = 3;
-    f.object = TEXT("secret/db");
-    CHECK(kl_audit_query_read("team", &f, &q));
-    CHECK(kl_audit_newest(&q, &cursor, 1) == 0 && cursor.taken == 1);
-    cursor.taken++;
-    CHECK_EQ(kl_audit_newest(&q, &cursor, 1), 1);
-    CHECK(kl_audit_gap_of_reply(&q, KL_OK, &page, &gap));
-    CHECK_STR(gap.code, "older_release");
-}
-
 static void put_plain(struct kl_audit *audit, const char *subject, unsigned times)
 {
     const struct kl_audit_record record = {
