@@ -4,6 +4,10 @@
  * A release supports every level up to its own. Each group's log also has a level. It starts at 1,
  * is raised by a LevelRaise command once every node supports the new level, and never decreases.
  *
+ * A node serves only from KL_LEVEL_FLOOR on, and a cluster below it raises itself to it
+ * (server/node/membership/level.h). Handlers and background tasks may assume that level. The state
+ * machine and the offline commands may not, because they replay old logs and open old backups.
+ *
  *   level  adds
  *       1  everything that is not listed below
  *       2  commands LevelRaise, NodeLevel; fields GroupRecord.level, NodeRecord.level
@@ -105,6 +109,7 @@ enum kl_level {
     KL_LEVEL_18 = 18,
     KL_LEVEL_19 = 19,
     KL_LEVEL_20 = 20,
+    KL_LEVEL_FLOOR = KL_LEVEL_19,  /* the lowest level at which this release serves calls */
     KL_LEVEL_NEWEST = KL_LEVEL_20, /* the newest level that this release supports */
 };
 #define KL_LEVEL_UNKNOWN UINT32_MAX

@@ -146,6 +146,8 @@ struct kl_route {
     /* The handler uses call->keyring. Only routes with a permission of the family cluster/
      * must say so, because witnesses and sealed nodes serve their other routes without a keyring. */
     bool needs_keys;
+    /* The method is also served below KL_LEVEL_FLOOR, so its handler must not assume that level. */
+    bool any_level;
     bool manages_vault; /* A caller that may change the vault's firewall also passes it. */
     enum kl_slot slot;
     enum kl_permission permission;

@@ -9,7 +9,8 @@ enum kl_exit {
     KL_EXIT_INTERNAL = 1, /* Out of memory, or a bug in kluisd. */
     KL_EXIT_USAGE = 2,    /* The command line is invalid. */
     KL_EXIT_CONFIG = 3,   /* The configuration, or a file that it names, is invalid. */
-    /* The data directory is locked, is not initialised, or belongs to another node or cluster. */
+    /* The data directory is locked, is not initialised, belongs to another node or cluster, or
+     * cannot be upgraded while a node of an old release runs. */
     KL_EXIT_DATA_DIR = 4,
     /* The store or the Raft log is damaged; the error message says how to recover. */
     KL_EXIT_CORRUPT = 5,

@@ -7,6 +7,7 @@
 #include "common/alloc.h"
 #include "common/os/os.h"
 #include "server/auth/login_throttle.h"
+#include "server/core/level.h"
 #include "server/crypto/pkey/cache.h"
 #include "server/node/checks/self_check.h"
 #include "server/node/datadir/later_recovery.h"
@@ -372,11 +373,8 @@ uint16_t kl_node_https_port(const struct kl_node *node)
 static bool group_served(struct kl_node *node, size_t i)
 {
     struct kl_host_uv *host = atomic_load(&node->hosts[i]);
-    Kluis__Store__GroupRecord *record = NULL;
     struct kl_group_status status;
     struct kl_group *group;
-    struct kl_read read;
-    bool served;
 
     if (host == NULL) {
         return false;
@@ -386,13 +384,7 @@ static bool group_served(struct kl_node *node, size_t i)
     if (status.leader_id == 0 || (status.leader_id == node->view.node_id && !status.ready)) {
         return false;
     }
-    if (kl_group_read_local(group, &read) != KL_OK) {
-        return false;
-    }
-    served = kl_core_group(&read.view, NULL, &record) == KL_OK;
-    kl_group_read_local_end(group, &read);
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
-    return served;
+    return kl_group_level(group) >= KL_LEVEL_FLOOR;
 }
 
 bool kl_node_is_ready(struct kl_node *node)

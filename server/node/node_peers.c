@@ -148,6 +148,9 @@ static enum kl_status on_check_uuid(void *ctx, uint64_t id, const uint8_t uuid[K
     /* Reject an old release with KL_UNIMPLEMENTED, which makes it log the reason. KL_ALREADY_EXISTS
      * or KL_NOT_FOUND would make it exit. */
     if (!kl_node_level_fits(node, facts->level, why, why_len)) {
+        if (i >= 0 && judge(node, (size_t)i, uuid, facts->generation, &generation) == KL_OK) {
+            kl_node_level_yield(node, id, facts->level);
+        }
         return KL_UNIMPLEMENTED;
     }
     if (i < 0) {

@@ -259,7 +259,6 @@ struct kl_survivor {
 struct kl_emergency {
     _Atomic uint64_t duration_us; /* The greatest age of the data; 0 turns them off. */
     _Atomic uint64_t after_us;    /* How long a replica must have been without a leader. */
-    _Atomic uint32_t level;       /* The cluster's feature level, or 0 if it has not been read. */
     /* The monotonic time since which each replica has had no leader, or 0. */
     _Atomic uint64_t leaderless_us[KL_GROUPS_MAX];
     _Atomic uint64_t answers;

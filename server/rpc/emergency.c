@@ -81,13 +81,12 @@ static enum state state_of(struct kl_dispatch *d, uint16_t id, uint64_t *age_us)
     struct kl_group *group;
     enum state state;
 
-    if (since_us == 0 || atomic_load(&e->duration_us) == 0 ||
-        atomic_load(&e->level) < KL_LEVEL_16 || node->witness ||
+    if (since_us == 0 || atomic_load(&e->duration_us) == 0 || node->witness ||
         kl_now_us(d) < since_us + atomic_load(&e->after_us)) {
         return NORMAL;
     }
     group = node->group(node->ctx, id);
-    if (group == NULL || kl_group_leader(group) != 0 ||
+    if (group == NULL || kl_group_leader(group) != 0 || kl_group_level(group) < KL_LEVEL_FLOOR ||
         !node->votes(node->ctx, id, node->node_id) || is_removed(node)) {
         return NORMAL;
     }
@@ -99,13 +98,6 @@ static enum state state_of(struct kl_dispatch *d, uint16_t id, uint64_t *age_us)
 bool kl_emergency_serves(struct kl_dispatch *d, uint16_t group, uint64_t *age_us)
 {
     return state_of(d, group, age_us) == SERVING;
-}
-
-bool kl_emergency_lacks_level(const struct kl_dispatch *d)
-{
-    const uint32_t level = atomic_load(&d->emergency.level);
-
-    return atomic_load(&d->emergency.duration_us) != 0 && level != 0 && level < KL_LEVEL_16;
 }
 
 struct kl_emergency_status kl_emergency_status(struct kl_dispatch *d)
@@ -257,25 +249,6 @@ void kl_emergency_hear(struct kl_dispatch *d, uint64_t from_node, struct kl_byte
 
 /* ---- watching ---- */
 
-/* Reads the cluster's feature level until it is high enough, because it never falls. Below level
- * 16, a node of an older release could accept an emergency token without checking its credential. */
-static void watch_level(struct kl_dispatch *d)
-{
-    struct kl_group *metadata = d->o.node->group(d->o.node->ctx, 0);
-    struct kl_read read;
-    uint32_t level;
-
-    if (atomic_load(&d->emergency.duration_us) == 0 ||
-        atomic_load(&d->emergency.level) >= KL_LEVEL_16 || metadata == NULL ||
-        kl_group_read_local(metadata, &read) != KL_OK) {
-        return;
-    }
-    if (kl_core_level(&read.view, &level) == KL_OK) {
-        atomic_store(&d->emergency.level, level);
-    }
-    kl_group_read_local_end(metadata, &read);
-}
-
 static void log_change(struct kl_dispatch *d, uint16_t id)
 {
     const enum state before = (enum state)d->emergency.logged[id];
@@ -320,7 +293,6 @@ static void log_fresher(struct kl_dispatch *d, uint16_t id)
 
 void kl_emergency_watch(struct kl_dispatch *d)
 {
-    watch_level(d);
     for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
         struct kl_group *group = d->o.node->group(d->o.node->ctx, id);
         _Atomic uint64_t *since_us = &d->emergency.leaderless_us[id];

@@ -44,9 +44,6 @@ bool kl_emergency_is_hindered(const struct kl_dispatch *d);
 /* Returns true, and sets the age of the data, if this node's replica of the group serves emergency
  * reads. [any; never blocks] */
 bool kl_emergency_serves(struct kl_dispatch *d, uint16_t group, uint64_t *age_us);
-/* Returns true if emergency reads are configured, but the cluster's feature level is too low for
- * them. [any; never blocks] */
-bool kl_emergency_lacks_level(const struct kl_dispatch *d);
 
 struct kl_emergency_status {
     bool serving;     /* At least one replica serves emergency reads. */

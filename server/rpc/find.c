@@ -3,6 +3,7 @@
 
 #include "common/hash.h"
 #include "common/names.h"
+#include "server/core/level.h"
 
 #include <stdio.h>
 
@@ -83,14 +84,32 @@ static bool needs_no_check(const struct kl_route *route)
                               route->permission != KL_PERMISSION_NODE);
 }
 
+/* Turns a call away from a replica below KL_LEVEL_FLOOR. A follower may only be catching up, so it
+ * names its leader. */
+static enum kl_status await_floor(struct kl_work *w)
+{
+    const uint64_t leader = kl_group_leader(w->call.group);
+
+    if (leader != 0 && leader != w->d->o.node->node_id) {
+        return KL_NOT_LEADER;
+    }
+    return kl_call_field(&w->call, KL_UNAVAILABLE, "level",
+                         "the group has not reached the cluster's feature level yet");
+}
+
 /* Sets the call's group to the local replica of group `id`. Returns KL_UNAVAILABLE while that
- * replica is being opened, closed or checked, and KL_NOT_LEADER if only other nodes hold the group. */
+ * replica is being opened, closed, raised or checked, and KL_NOT_LEADER if another node must serve
+ * the call. */
 static enum kl_status take_group(struct kl_work *w, uint16_t id)
 {
     const struct kl_node_view *node = w->d->o.node;
 
     w->call.group = node->group(node->ctx, id);
     w->attempt.hint = w->call.group;
+    if (w->call.group != NULL && kl_group_level(w->call.group) < KL_LEVEL_FLOOR &&
+        !w->call.route->any_level) {
+        return await_floor(w);
+    }
     if (w->call.group != NULL && kl_node_is_held(node, id) && !needs_no_check(w->call.route)) {
         return kl_call_field(&w->call, KL_UNAVAILABLE, w->call.route->key_field,
                              "the group was recovered, and is still checking that its vaults have "

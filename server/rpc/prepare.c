@@ -7,6 +7,7 @@
 #include "server/rpc/permission_check.h"
 
 #include "common/hash.h"
+#include "server/core/level.h"
 
 #include <string.h>
 
@@ -158,6 +159,17 @@ static enum kl_status send_elsewhere(struct kl_work *w)
     return st == KL_OK ? KL_NOT_LEADER : st;
 }
 
+/* Returns true if the call must wait, because this node's replica of the metadata group is below
+ * KL_LEVEL_FLOOR. kl_find_group() checks the call's own group, each time that it chooses one. */
+static bool awaits_floor(const struct kl_work *w)
+{
+    const struct kl_node_view *node = w->d->o.node;
+    const struct kl_group *metadata = node->group(node->ctx, 0);
+
+    return (metadata == NULL || kl_group_level(metadata) < KL_LEVEL_FLOOR) &&
+           !w->call.route->any_level;
+}
+
 static bool gone(const struct kl_call *call)
 {
     /* `call` is the first member of kl_work. */
@@ -257,6 +269,11 @@ static enum kl_status admit(struct kl_work *w, enum kl_status st)
     }
     if (w->ring == NULL && needs_keys(w->call.route)) {
         return d->o.node->witness ? send_elsewhere(w) : KL_SEALED;
+    }
+    if (awaits_floor(w)) {
+        return kl_call_field(&w->call, KL_UNAVAILABLE, "level",
+                             "this node serves no calls until the cluster has reached feature "
+                             "level 19; kluis cluster status shows what it waits for");
     }
     w->call.keyring = w->ring == NULL ? NULL : w->ring->ring;
     w->call.entropy = d->o.entropy;

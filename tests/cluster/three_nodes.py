@@ -215,8 +215,16 @@ rights = *, secrets/purge, keys/purge, certificates/purge, vaults/purge
             self.start(n)
         until("the cluster to serve", lambda: self.succeeds("vault list") and self.succeeds("principal list"),
               self.last_log_lines)
-        # Two nodes can serve, but the level rises only after the third has connected. Listing moves needs level 14.
-        until("the feature level to rise", lambda: self.succeeds("vault list-moves"))
+        self.await_level()
+
+    def await_level(self):
+        """Two nodes can serve, but a new cluster reaches the level of its release only after all have connected."""
+        def has_risen():
+            status = json.loads(self.attempt("cluster status -o json").stdout or "{}")
+            levels = [node["level"] for node in status.get("nodes", ())]
+            return levels and all(levels) and (status["level"] or 0) >= min(levels)
+
+        until("the feature level to rise", has_risen, self.last_log_lines)
 
     def start(self, n, stdin=subprocess.DEVNULL, env=None):
         with open(f"n{n}.log", "a") as log:

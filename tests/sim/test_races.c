@@ -24,7 +24,7 @@ enum thing { SECRET, VERSION, VAULT, THINGS };
 enum verb { DELETE, RECOVER, PURGE, PROTECT, CERTIFY, OTHER };
 
 /* Faults that are put into planned commands, to show that the invariants notice them. */
-enum sabotage { NONE, PURGE_ANY_DELETION, DROP_PROTECTION };
+enum sabotage { NONE, DROP_GUARD, PURGE_ANY_DELETION, DROP_PROTECTION };
 
 struct state {
     bool exists[THINGS];
@@ -170,6 +170,11 @@ static void sabotage(const struct world *w, struct kl_buf *packed)
     Kluis__Log__Command *c = kluis__log__command__unpack(NULL, packed->len, packed->ptr);
 
     CHECK(c != NULL);
+    /* The guard would also refuse the purge of another deletion. */
+    if ((w->sabotage == DROP_GUARD || w->sabotage == PURGE_ANY_DELETION) && c->guard != NULL) {
+        protobuf_c_message_free_unpacked(&c->guard->base, NULL);
+        c->guard = NULL;
+    }
     if (w->sabotage == PURGE_ANY_DELETION && c->op_case == KLUIS__LOG__COMMAND__OP_OBJECT_PURGE) {
         c->object_purge->deleted_ms = 0;
     }
@@ -396,14 +401,14 @@ static void run_seed(struct world *w, uint64_t seed)
     }
 }
 
-static void world_init(struct world *w, uint32_t level, enum sabotage sabotage)
+static void world_init(struct world *w, enum sabotage sabotage)
 {
     static const char *const names[PEOPLE] = {"ann", "bob", "cas", "dee"};
     char id[40];
 
     *w = (struct world){.f = fix_new(1), .sabotage = sabotage};
-    fix_raise(w->f, 0, level);
-    fix_raise(w->f, 1, level);
+    fix_raise(w->f, 0, KL_LEVEL_NEWEST);
+    fix_raise(w->f, 1, KL_LEVEL_NEWEST);
     for (unsigned i = 0; i < PEOPLE; i++) {
         w->people[i] = people_service(w->f, names[i]);
         if ((WITH_ROLES >> i & 1) != 0) {
@@ -434,19 +439,18 @@ TEST(races, invariants_hold)
 {
     struct world w;
 
-    world_init(&w, KL_LEVEL_NEWEST, NONE);
+    world_init(&w, NONE);
     CHECK(!finds(&w, SEEDS, ""));
     printf("%u purges, %u with approvals, %u reused keys\n", w.purges, w.approved_purges,
            w.reused_keys);
     CHECK(w.purges > SEEDS / 2 && w.approved_purges > SEEDS / 5 && w.reused_keys > SEEDS / 5);
 }
 
-/* Below level 12 commands carry no guard. */
 TEST(races, finds_missing_guards)
 {
     struct world w;
 
-    world_init(&w, KL_LEVEL_11, NONE);
+    world_init(&w, DROP_GUARD);
     CHECK(finds(&w, SEARCH_SEEDS, "purged without"));
 }
 
@@ -454,7 +458,7 @@ TEST(races, finds_skipped_approvals)
 {
     struct world w;
 
-    world_init(&w, KL_LEVEL_11, PURGE_ANY_DELETION);
+    world_init(&w, PURGE_ANY_DELETION);
     CHECK(finds(&w, SEARCH_SEEDS, "without enough approvals"));
 }
 
@@ -462,6 +466,6 @@ TEST(races, finds_lost_protection)
 {
     struct world w;
 
-    world_init(&w, KL_LEVEL_NEWEST, DROP_PROTECTION);
+    world_init(&w, DROP_PROTECTION);
     CHECK(finds(&w, SEARCH_SEEDS, "despite purge protection"));
 }

@@ -4,6 +4,7 @@
  */
 #include "server/core/level.h"
 #include "server/handlers/parts.h"
+#include "server/topology/topology.h"
 
 #include <assert.h>
 #include <stdio.h>
@@ -155,8 +156,8 @@ enum kl_status kl_plan_cluster_upgrade(struct kl_call *call, struct kl_plan *pla
     if (in_the_way(call->node, level, why, sizeof why)) {
         return kl_call_field(call, KL_QUORUM, "level", why);
     }
-    /* This level makes the metadata leader store the regions of its own configuration. */
-    if (before < KL_LEVEL_14 && level >= KL_LEVEL_14 && call->node->files_agree != NULL &&
+    /* The operator must learn why the regions of the configuration cannot be stored. */
+    if (call->node->files_agree != NULL && kl_node_layout(call->node)->topology->revision == 0 &&
         !call->node->files_agree(call->node->ctx, why, sizeof why)) {
         return kl_call_field(call, KL_QUORUM, "level", why);
     }

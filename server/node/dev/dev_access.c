@@ -284,21 +284,12 @@ static enum kl_status read_tenant(struct setup *s, char tenant[KL_UUID_LEN + 1])
     return st;
 }
 
-/* Checks that the cluster can store principals. A new cluster raises its level by itself. */
+/* Makes a new cluster wait for the newest feature level, which it reaches automatically. */
 static enum kl_status check_level(struct setup *s)
 {
-    const uint32_t level = kl_env_level(&s->node->env, 0);
-
-    if (level < KL_LEVEL_NEWEST && atomic_load(&s->node->newborn)) {
+    if (kl_env_level(&s->node->env, 0) < KL_LEVEL_NEWEST && atomic_load(&s->node->newborn)) {
         (void)snprintf(s->err, s->err_len, "the new cluster has not raised its feature level");
         return KL_UNAVAILABLE;
-    }
-    if (level < KL_LEVEL_6) {
-        (void)snprintf(s->err, s->err_len,
-                       "principals need feature level 6, and this data directory has level %u; run "
-                       "kluis cluster upgrade and restart the node",
-                       (unsigned)level);
-        return KL_NOT_ALLOWED;
     }
     return KL_OK;
 }

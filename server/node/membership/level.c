@@ -13,16 +13,41 @@
 
 bool kl_node_level_fits(struct kl_node *node, uint32_t said, char *why, size_t why_len)
 {
+    const uint32_t supported = kl_level_said(said);
     const uint32_t level = kl_env_level(&node->env, 0);
 
-    if (kl_level_said(said) >= level) {
-        return true;
+    if (supported < KL_LEVEL_FLOOR) {
+        (void)snprintf(why, why_len,
+                       "its kluisd is too old: it supports feature level %u, but this release "
+                       "needs %d; stop it, and install the release that the other nodes run",
+                       (unsigned)supported, KL_LEVEL_FLOOR);
+        return false;
     }
-    (void)snprintf(why, why_len,
-                   "its kluisd is too old: it supports feature level %u, but the cluster is at "
-                   "level %u; install the release that the other nodes run",
-                   (unsigned)kl_level_said(said), (unsigned)level);
-    return false;
+    if (supported < level) {
+        (void)snprintf(why, why_len,
+                       "its kluisd is too old: it supports feature level %u, but the cluster is at "
+                       "level %u; install the release that the other nodes run",
+                       (unsigned)supported, (unsigned)level);
+        return false;
+    }
+    return true;
+}
+
+void kl_node_level_yield(struct kl_node *node, uint64_t peer, uint32_t said)
+{
+    struct kl_group *metadata = kl_env_replica(&node->env, 0);
+    const uint32_t level = metadata == NULL ? 0 : kl_group_level(metadata);
+
+    if (level == 0 || level >= KL_LEVEL_FLOOR) {
+        return;
+    }
+    kl_log(KL_LOG_ERROR, "node",
+           "node=%llu runs a release of feature level %u, which cannot work with this one; exiting "
+           "hint=\"this data directory still works with its previous release; either stop all "
+           "nodes before you start any with this release, or first upgrade all of them to 0.19.2 "
+           "and run kluis cluster upgrade\"",
+           (unsigned long long)peer, (unsigned)kl_level_said(said));
+    _exit(KL_EXIT_DATA_DIR);
 }
 
 uint32_t kl_node_handshake_level(void *ctx, size_t i)

@@ -9,6 +9,7 @@
  */
 #include "server/node/node_parts.h"
 
+#include "server/core/level.h"
 #include "server/node/checks/conditions.h"
 #include "server/node/checks/self_check.h"
 #include "server/node/tasks/disk_share.h"
@@ -318,11 +319,6 @@ static bool https_is_untrusted(struct check *c)
     return atomic_load(&c->node->https_untrusted);
 }
 
-static bool emergency_reads_are_inactive(struct check *c)
-{
-    return kl_emergency_lacks_level(c->node->dispatch);
-}
-
 static bool backups_fail(struct check *c)
 {
     uint64_t made;
@@ -410,6 +406,16 @@ static bool has_no_leader(struct check *c)
 static bool is_behind(struct check *c)
 {
     return kl_group_readiness(c->replica->group, KL_VIEW_LEASE_US) == KL_READY_BEHIND;
+}
+
+/* Leaves out a replica that the problems no_leader and behind already report. */
+static bool is_below_floor(struct check *c)
+{
+    const uint32_t level = kl_level_said(kl_group_level(c->replica->group));
+
+    (void)snprintf(c->detail, sizeof c->detail, "the group is at level %u", (unsigned)level);
+    return level < KL_LEVEL_FLOOR &&
+           kl_group_readiness(c->replica->group, KL_VIEW_LEASE_US) == KL_READY;
 }
 
 static bool withholds(struct check *c)
@@ -591,6 +597,9 @@ static const struct kind {
     {"behind", KL_SEVERITY_CRITICAL, REPLICAS, is_behind,
      "has not caught up with its leader on this node",
      "If this lasts, check the node's disk and its connection to the leader."},
+    {"level_too_low", KL_SEVERITY_CRITICAL, REPLICAS, is_below_floor,
+     "is not served by this node until it has reached feature level 19",
+     "If this lasts, a node of 0.19.2 leads the cluster: run kluis cluster upgrade."},
     {"purge_overdue", KL_SEVERITY_CRITICAL, REPLICAS, withholds,
      "is not served by this node until overdue purged data has been erased from its disk",
      "Wait; erasing the data takes 30 seconds at most."},
@@ -694,9 +703,6 @@ static const struct kind {
     {"peer_disconnected", KL_SEVERITY_NOTICE, NODE, lacks_peer, "another node is not connected",
      "Check that the other node is running; if it is, check its log, its peer_address and its "
      "certificate."},
-    {"emergency_reads_inactive", KL_SEVERITY_NOTICE, NODE, emergency_reads_are_inactive,
-     "emergency_reads has no effect below feature level 16",
-     "Upgrade all nodes, then run kluis cluster upgrade."},
     {"not_voting", KL_SEVERITY_NOTICE, REPLICAS, does_not_vote,
      "does not count this node as a voter yet",
      "Wait until the node has caught up. After a disk replacement, run kluis cluster "

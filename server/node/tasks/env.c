@@ -1,22 +1,19 @@
 /* Implements the queries that several background tasks share; see env.h. */
 #include "server/node/tasks/env.h"
 
-#include "server/core/core.h"
 #include "server/core/level.h"
 
 uint32_t kl_env_level(const struct kl_task_env *env, uint16_t group)
 {
     struct kl_group *replica = kl_env_replica(env, group);
-    uint32_t level = KL_LEVEL_1;
-    struct kl_read read;
 
-    if (replica != NULL && kl_group_read_local(replica, &read) == KL_OK) {
-        if (kl_core_level(&read.view, &level) != KL_OK) {
-            level = KL_LEVEL_1;
-        }
-        kl_group_read_local_end(replica, &read);
-    }
-    return level;
+    return kl_level_said(replica == NULL ? 0 : kl_group_level(replica));
+}
+
+bool kl_env_may_work(const struct kl_task_env *env, uint16_t group)
+{
+    return kl_env_level(env, 0) >= KL_LEVEL_FLOOR && kl_env_level(env, group) >= KL_LEVEL_FLOOR &&
+           !kl_node_is_held(env->view, group);
 }
 
 bool kl_env_has_caught_up(const struct kl_task_env *env)

@@ -43,8 +43,11 @@ static inline bool kl_env_reaches(const struct kl_task_env *env, uint64_t node_i
     return node_id == env->view->node_id || env->view->connected(env->view->ctx, node_id);
 }
 
-/* Returns the feature level of the node's replica, or KL_LEVEL_1 if it cannot be read. */
+/* Returns the feature level of the node's replica, or KL_LEVEL_1 if it has none. */
 uint32_t kl_env_level(const struct kl_task_env *env, uint16_t group);
+/* Returns true if background tasks may act for the group. They wait until it and the metadata group
+ * have reached KL_LEVEL_FLOOR, and until a recovered group has been checked (topology/copies.h). */
+bool kl_env_may_work(const struct kl_task_env *env, uint16_t group);
 /* Returns true if the local metadata replica has caught up with a leader at least once since this
  * process started. Until then it may lack the stored topology. */
 bool kl_env_has_caught_up(const struct kl_task_env *env);

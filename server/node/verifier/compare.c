@@ -162,12 +162,8 @@ static void on_result(void *arg, enum kl_status status, struct kl_bytes response
 static void ask(struct voter *v, const struct kl_method *method, const ProtobufCMessage *request,
                 void (*done)(void *, enum kl_status, struct kl_bytes, uint64_t))
 {
-    const struct kl_node_view *view = v->c->env->view;
     struct kl_buf packed = KL_BUF(KL_COMMAND_MAX);
-    /* Releases before feature level 11 do not implement the comparison methods. */
-    enum kl_status st = view->level(view->ctx, v->node_id) < KL_LEVEL_11
-                            ? KL_UNIMPLEMENTED
-                            : kl_pb_pack(request, &packed);
+    enum kl_status st = kl_pb_pack(request, &packed);
 
     v->ask.done = done;
     v->ask.arg = v;
@@ -309,8 +305,8 @@ static const struct voter *judge(struct kl_comparison *c, bool *changed)
 
 /* ---- one comparison ---- */
 
-/* Lists the group's voters, and marks those that are disconnected or too old as absent. Returns
- * false if too few remain for a comparison. */
+/* Lists the group's voters, and marks those that are disconnected as absent. Returns false if
+ * too few remain for a comparison. */
 static bool choose_voters(struct kl_comparison *c)
 {
     const struct kl_node_view *view = c->env->view;
@@ -327,8 +323,7 @@ static bool choose_voters(struct kl_comparison *c)
 
             kl_leader_ask_wipe(&v->ask);
             *v = (struct voter){.c = c, .node_id = id};
-            v->absent = id != view->node_id && (!view->connected(view->ctx, id) ||
-                                                view->level(view->ctx, id) < KL_LEVEL_11);
+            v->absent = id != view->node_id && !view->connected(view->ctx, id);
             able += !v->absent;
         }
     }
@@ -372,10 +367,9 @@ bool kl_comparison_run(struct kl_comparison *c, struct kl_group *group)
         return false;
     }
     c->group = group;
-    /* A comparison pins the state, which needs feature level 7. It is skipped when over half of the
-     * pins are in use, because backups have priority. */
-    if (kl_env_level(c->env, kl_group_id(group)) < KL_LEVEL_7 ||
-        kl_group_pins(group) > KL_PINS_MAX / 2 || !choose_voters(c)) {
+    /* A comparison is skipped when over half of the pins are in use, because backups have priority. */
+    if (kl_group_level(group) < KL_LEVEL_FLOOR || kl_group_pins(group) > KL_PINS_MAX / 2 ||
+        !choose_voters(c)) {
         return false;
     }
     finished = compare_slices(c);

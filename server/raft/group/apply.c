@@ -56,6 +56,22 @@ static void assignments_drop(struct kl_group *g)
     g->assignments = NULL;
 }
 
+static enum kl_status level_load(struct kl_group *g, const struct kl_view *view)
+{
+    uint32_t level = 0;
+    const enum kl_status st = kl_core_level(view, &level);
+
+    if (st == KL_OK) {
+        atomic_store(&g->level, level);
+    }
+    return st == KL_NOT_FOUND ? KL_OK : st;
+}
+
+uint32_t kl_group_level(const struct kl_group *g)
+{
+    return atomic_load(&g->level);
+}
+
 /* Builds the in-memory indexes from the store. */
 static enum kl_status indexes_load(struct kl_group *g, const struct kl_view *view)
 {
@@ -109,6 +125,9 @@ enum kl_status kl_group_store_open(struct kl_group *g, char *err, size_t err_len
     if (st == KL_OK) {
         g->separate = false;
         st = kl_group_separate(kv, NULL, &g->separate);
+    }
+    if (st == KL_OK) {
+        st = level_load(g, &view);
     }
     if (st == KL_OK) {
         st = indexes_load(g, &view);
@@ -255,6 +274,9 @@ static enum kl_status apply_one(struct kl_group *g, uint64_t index, struct kl_by
     }
     kl_request_ids_follow(&g->ids, &g->batch);
     st = kl_group_separate(g->kv, &g->batch, &g->separate);
+    if (st == KL_OK && kl_group_level(g) < KL_LEVEL_NEWEST && holds_group(&g->batch)) {
+        st = level_load(g, &newest.view);
+    }
     if (st != KL_OK) {
         goto out;
     }

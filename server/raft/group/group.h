@@ -150,6 +150,9 @@ void kl_group_retire(struct kl_group *group, void (*closed)(void *arg), void *ar
 void kl_group_free(struct kl_group *group); /* [any] */
 
 uint16_t kl_group_id(const struct kl_group *group); /* [any] */
+/* Returns the feature level of this replica's store, or 0 before the group's first record. A read
+ * that begins afterwards finds at least this level. Cheap. [any] */
+uint32_t kl_group_level(const struct kl_group *group);
 
 /* Unpacks, validates and handles a message from a peer. The caller has authenticated from_node. */
 void kl_group_receive(struct kl_group *group, uint64_t from_node, struct kl_bytes message);

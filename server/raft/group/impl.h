@@ -312,6 +312,7 @@ struct kl_group {
 
     /* Applying. */
     _Atomic uint64_t applied; /* last index applied to the store; readable from any thread */
+    _Atomic uint32_t level;   /* for kl_group_level() */
     uint64_t applied_ms;
     uint64_t audited; /* The last entry whose audit lines were passed on. */
     struct kl_batch batch;
@@ -467,9 +468,8 @@ void kl_group_send_commit(struct kl_group *g, uint64_t to);
 
 /* apply.c */
 void kl_group_fsm_init(struct kl_group *g);
-/* Switches the store to separate tables for version records once the group reaches feature level 4;
- * older releases cannot read it afterwards. Call it with each batch written to kv, or with NULL
- * after opening. Sets *done once switched. */
+/* Switches the store to separate tables for version records once the group reaches feature level 4.
+ * Call it with each batch written to kv, or with NULL after opening. Sets *done once switched. */
 KL_MUST_USE enum kl_status kl_group_separate(struct kl_kv *kv, const struct kl_batch *written,
                                              bool *done);
 /* Opens the live store and loads its applied index. */

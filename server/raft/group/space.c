@@ -308,6 +308,7 @@ static bool leads_to_space(const Kluis__Log__Command *c)
     case KLUIS__LOG__COMMAND__OP_ITEM_DELETE:
     case KLUIS__LOG__COMMAND__OP_PURGE_DUE:
     case KLUIS__LOG__COMMAND__OP_CLOCK_UPDATE: /* Purges wait for corrected deadlines. */
+    case KLUIS__LOG__COMMAND__OP_LEVEL_RAISE:  /* Nothing is served below KL_LEVEL_FLOOR. */
     /* The following commands complete a purge. */
     case KLUIS__LOG__COMMAND__OP_COLLECT:
     case KLUIS__LOG__COMMAND__OP_CLEANUP:

@@ -67,7 +67,7 @@ class Trial(Cluster):
             Path(f"n{n}.conf").write_text(config)
             self.kluisd("--init", "--config", f"n{n}.conf")
             self.start(n)
-        until("the feature level to rise", lambda: self.succeeds("vault list-moves"), self.last_log_lines)
+        self.await_level()
         self.healthy()
 
     def healthy(self):

@@ -55,7 +55,7 @@ static void await_metric(const struct cluster *c, unsigned node, const char *ser
 /* A new cluster raises its feature level a moment after it has begun to serve. */
 static void await_ready(const struct cluster *c, unsigned node)
 {
-    await_metric(c, node, "kluis_feature_level{group=\"1\"}", "> 1");
+    await_metric(c, node, "kluis_feature_level{group=\"1\"}", "> 19");
     await(c, node, "get /readyz -f | grep -qx ok");
 }
 

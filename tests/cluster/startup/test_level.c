@@ -21,19 +21,20 @@ static uint32_t level_at(struct cluster *c, struct kluis_client *client, unsigne
     return level;
 }
 
-static bool all_at(struct cluster *c, struct kluis_client *client, uint32_t level)
+/* Waits until the first `nodes` nodes show the level. */
+static bool first_at(struct cluster *c, struct kluis_client *client, unsigned nodes, uint32_t level)
 {
     uint64_t until = harness_now_us() + SETTLE_MS * 1000ULL;
     unsigned n = 0;
 
-    while (n < NODES && harness_now_us() < until) {
+    while (n < nodes && harness_now_us() < until) {
         if (level_at(c, client, n) == level) {
             n++;
         } else {
             harness_sleep_ms(50);
         }
     }
-    return n == NODES;
+    return n == nodes;
 }
 
 static void check_cli(struct cluster *c, const char *const *words, int code, const char *text)
@@ -92,10 +93,10 @@ TEST(level, new_cluster)
     cluster_start(c, 0);
     cluster_start(c, 1);
     cluster_make_vault(client, "early");
-    CHECK_EQ(level_at(c, client, 0), 1);
+    CHECK(first_at(c, client, 2, KL_LEVEL_FLOOR));
     check_cli(c, upgrade, EXIT_CONFLICT, "not connected: n3");
     cluster_start(c, 2);
-    CHECK(all_at(c, client, NEWEST));
+    CHECK(first_at(c, client, NODES, NEWEST));
     check_cli(c, upgrade, 0, "already");
     check_columns(c);
     for (unsigned i = 0; i < NODES; i++) {
@@ -105,9 +106,38 @@ TEST(level, new_cluster)
     for (unsigned i = 0; i < NODES; i++) {
         cluster_start(c, i);
     }
-    CHECK(all_at(c, client, NEWEST));
+    CHECK(first_at(c, client, NODES, NEWEST));
     CHECK(cluster_digests_agree(c, client, 0, SETTLE_MS));
     CHECK(cluster_digests_agree(c, client, 1, SETTLE_MS));
+    kluis_close(client);
+    cluster_free(c);
+}
+
+/* A majority raises a cluster to the floor, and the client retries until then. Once the cluster
+ * exists, only the command raises it further. */
+TEST(level, existing_cluster_stays_at_the_floor)
+{
+    static const char *const upgrade[] = {"cluster", "upgrade", NULL};
+    struct cluster *c = cluster_new(&(struct cluster_options){.nodes = NODES, .only_files = true});
+    struct kluis_client *client = cluster_client(c);
+    enum { ROUNDS_MS = 1000 }; /* ten rounds of the reconciler */
+
+    cluster_start(c, 0);
+    cluster_start(c, 1);
+    cluster_make_vault(client, "early");
+    for (unsigned i = 0; i < 2; i++) {
+        cluster_signal(c, i, SIGTERM);
+        CHECK_EQ(cluster_wait(c, i, STOP_MS), 0);
+    }
+    for (unsigned i = 0; i < NODES; i++) {
+        cluster_start(c, i);
+    }
+    cluster_make_vault(client, "later");
+    CHECK(first_at(c, client, NODES, KL_LEVEL_FLOOR));
+    harness_sleep_ms(ROUNDS_MS);
+    CHECK(first_at(c, client, NODES, KL_LEVEL_FLOOR));
+    check_cli(c, upgrade, 0, "raised from level 19");
+    CHECK(first_at(c, client, NODES, NEWEST));
     kluis_close(client);
     cluster_free(c);
 }

@@ -105,7 +105,7 @@ def files_govern(c):
     edit("n3.conf", "shards = 2", "shards = 1")
     edit("n3.conf", "west", "north")
     expect(c.daemon("--config", "n3.conf"), EXIT_CONFIG, "belongs to region west, but the configuration assigns it")
-    expect(early, EXIT_CONFIG, "run kluis cluster upgrade")
+    expect(early, EXIT_CONFIG, "does not store its regions yet")
     edit("n3.conf", "north", "west")
     c.start(3)
     until("the upgrade", lambda: c.succeeds("cluster upgrade") and Path("data-3/cluster").exists())

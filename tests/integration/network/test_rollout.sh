@@ -51,7 +51,7 @@ for problem in restart_unsafe seal_file_stale disk_stalled emergency_reads; do
 done
 revision=new evicts ''
 grep -q 'all 3 nodes are current' log || fail "a rollout without restarts must succeed: $(cat log)"
-reports n-2 emergency_reads_inactive 1
+reports n-2 emergency_reads 0
 evicts n-0
 rm n-2.test.metrics
 unready=n-2 evicts n-2

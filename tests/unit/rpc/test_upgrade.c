@@ -30,9 +30,9 @@ static uint32_t status_level(struct fix *f)
     CHECK_OK(a.st);
     CHECK_EQ(r->nodes[0]->level, KL_LEVEL_NEWEST);
     CHECK_EQ(r->nodes[1]->level, atomic_load(&level_of_two));
-    CHECK_EQ(r->groups[1]->level, KL_LEVEL_1);
+    CHECK_EQ(r->groups[1]->level, KL_LEVEL_FLOOR);
     level = r->groups[0]->level;
-    CHECK_EQ(r->level, KL_LEVEL_1); /* the level of the group that is furthest behind */
+    CHECK_EQ(r->level, KL_LEVEL_FLOOR); /* the level of the group that is furthest behind */
     answer_free(&a);
     return level;
 }
@@ -55,16 +55,16 @@ TEST(upgrade, when_all_can)
 {
     static const char method[] = "/kluis.v1.Cluster/Upgrade";
     Kluis__V1__ClusterUpgradeRequest req = KLUIS__V1__CLUSTER_UPGRADE_REQUEST__INIT;
-    struct fix *f = fixture(KL_LEVEL_1);
+    struct fix *f = fixture(KL_LEVEL_FLOOR);
 
     check_call(f, method, &req.base, KL_QUORUM, "level", "install this release on two");
     atomic_store(&level_of_two, 0);
     check_call(f, method, &req.base, KL_QUORUM, "level", "not connected: two");
     req.level = KL_LEVEL_NEWEST + 1;
     check_call(f, method, &req.base, KL_INVALID_ARGUMENT, "level", "1 to ");
-    CHECK_EQ(status_level(f), KL_LEVEL_1);
+    CHECK_EQ(status_level(f), KL_LEVEL_FLOOR);
     atomic_store(&level_of_two, KL_LEVEL_NEWEST);
-    check_raised(f, KL_LEVEL_1);
+    check_raised(f, KL_LEVEL_FLOOR);
     CHECK_EQ(status_level(f), KL_LEVEL_NEWEST);
     atomic_store(&level_of_two, 0);
     check_raised(f, KL_LEVEL_NEWEST);
@@ -74,22 +74,23 @@ TEST(upgrade, when_all_can)
 /* A command that needs a higher feature level is not proposed, and the error says what to do. */
 TEST(upgrade, too_early)
 {
-    struct fix *f = fixture(KL_LEVEL_1);
+    struct fix *f = fixture(KL_LEVEL_FLOOR);
     struct kl_kv_view store = {.kv = fake_store_kv(f->stores[0])};
     struct kl_read read = {.view = kl_kv_view(&store)};
     struct kl_call c = {.node = &f->nodes[0].view, .read = &read};
     Kluis__V1__ClusterUpgradeRequest req = KLUIS__V1__CLUSTER_UPGRADE_REQUEST__INIT;
-    Kluis__Log__NodeLevel op = KLUIS__LOG__NODE_LEVEL__INIT;
+    Kluis__Log__ObjectSet op = KLUIS__LOG__OBJECT_SET__INIT;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
 
-    command.op_case = KLUIS__LOG__COMMAND__OP_NODE_LEVEL;
-    command.node_level = &op;
-    CHECK_OK(kl_call_needs_level(&c, KL_LEVEL_1));
+    op.if_updated_ms = 1;
+    command.op_case = KLUIS__LOG__COMMAND__OP_OBJECT_SET;
+    command.object_set = &op;
+    CHECK_OK(kl_call_needs_level(&c, KL_LEVEL_FLOOR));
     CHECK_STATUS(kl_call_may_propose(&c, &command), KL_QUORUM);
-    CHECK_STR(c.explanation, "this operation needs level 2: install this release on two");
-    atomic_store(&level_of_two, KL_LEVEL_2);
+    CHECK_STR(c.explanation, "this operation needs level 20: install this release on two");
+    atomic_store(&level_of_two, KL_LEVEL_20);
     CHECK_STATUS(kl_call_may_propose(&c, &command), KL_QUORUM);
-    CHECK_STR(c.explanation, "this operation needs level 2: run kluis cluster upgrade");
+    CHECK_STR(c.explanation, "this operation needs level 20: run kluis cluster upgrade");
     CHECK_STATUS(kl_call_needs_level(&c, KL_LEVEL_UNKNOWN), KL_QUORUM);
     CHECK(strstr(c.explanation, "release does not support") != NULL);
     atomic_store(&level_of_two, KL_LEVEL_NEWEST);
@@ -107,9 +108,9 @@ TEST(upgrade, group_follows)
     const struct kl_node_view *node = &f->nodes[0].view;
     struct kl_call c = {.node = node, .group = node->group(node->ctx, 1)};
 
-    CHECK_STATUS(kl_call_needs_level(&c, KL_LEVEL_8), KL_QUORUM);
-    check_raised(f, KL_LEVEL_1);
-    CHECK_STATUS(kl_call_needs_level(&c, KL_LEVEL_8), KL_UNAVAILABLE);
+    CHECK_STATUS(kl_call_needs_level(&c, KL_LEVEL_20), KL_QUORUM);
+    check_raised(f, KL_LEVEL_FLOOR);
+    CHECK_STATUS(kl_call_needs_level(&c, KL_LEVEL_20), KL_UNAVAILABLE);
     CHECK_STATUS(kl_call_needs_level(&c, KL_LEVEL_UNKNOWN), KL_QUORUM);
     fix_free(f);
 }
@@ -118,7 +119,7 @@ TEST(upgrade, group_follows)
 static uint32_t view_mixed(void *ctx, uint64_t node_id)
 {
     (void)ctx;
-    return node_id % 2 == 1 ? KL_LEVEL_1 : 0;
+    return node_id % 2 == 1 ? KL_LEVEL_FLOOR : 0;
 }
 
 /* For any number and length of node names, the error names both outdated and disconnected nodes,
@@ -127,7 +128,7 @@ TEST(upgrade, many_in_the_way)
 {
     struct kl_node_info infos[12] = {{0}};
     struct kl_node_view view = {.nodes = infos, .level = view_mixed};
-    struct fix *f = fixture(KL_LEVEL_1);
+    struct fix *f = fixture(KL_LEVEL_FLOOR);
     struct kl_kv_view store = {.kv = fake_store_kv(f->stores[0])};
     struct kl_read read = {.view = kl_kv_view(&store)};
     char name[KL_LOCATION_MAX + 1] = "";
@@ -142,12 +143,72 @@ TEST(upgrade, many_in_the_way)
             struct kl_call c = {.node = &view, .read = &read};
             const char *away;
 
-            CHECK_STATUS(kl_call_needs_level(&c, KL_LEVEL_2), KL_QUORUM);
+            CHECK_STATUS(kl_call_needs_level(&c, KL_LEVEL_20), KL_QUORUM);
             CHECK_OK(kl_text_check(c.explanation, sizeof c.explanation));
             CHECK(strstr(c.explanation, "install this release on n") != NULL);
             away = strstr(c.explanation, "; not connected: n");
             CHECK(away != NULL && strstr(away, name) != NULL);
         }
     }
+    fix_free(f);
+}
+
+/* Until the metadata group has reached the floor, only the methods that watch or raise a cluster
+ * answer. */
+TEST(upgrade, calls_wait_for_the_floor)
+{
+    Kluis__V1__VaultListRequest list = KLUIS__V1__VAULT_LIST_REQUEST__INIT;
+    Kluis__V1__ClusterStatusRequest status = KLUIS__V1__CLUSTER_STATUS_REQUEST__INIT;
+    Kluis__V1__HealthCheckRequest health = KLUIS__V1__HEALTH_CHECK_REQUEST__INIT;
+    Kluis__V1__DiscoveryNodesRequest nodes = KLUIS__V1__DISCOVERY_NODES_REQUEST__INIT;
+    Kluis__V1__ClusterRemoveNodeRequest removal = KLUIS__V1__CLUSTER_REMOVE_NODE_REQUEST__INIT;
+    Kluis__V1__ClusterUpgradeRequest upgrade = KLUIS__V1__CLUSTER_UPGRADE_REQUEST__INIT;
+    Kluis__V1__ProvidersRequest providers = KLUIS__V1__PROVIDERS_REQUEST__INIT;
+    struct fix *f = fix_new_at(1, KL_LEVEL_1);
+
+    f->nodes[0].view.level = view_level;
+    atomic_store(&level_of_two, KL_LEVEL_FLOOR);
+    check_call(f, "/kluis.v1.Vaults/List", &list.base, KL_UNAVAILABLE, "level", "level 19");
+    check_call(f, "/kluis.v1.Identity/Providers", &providers.base, KL_UNAVAILABLE, "level", NULL);
+    CHECK_OK(call_status(f, "/kluis.v1.Cluster/Status", &status.base));
+    CHECK_OK(call_status(f, "/kluis.v1.Health/Check", &health.base));
+    CHECK_OK(call_status(f, "/kluis.v1.Discovery/Nodes", &nodes.base));
+    removal.node_id = 2;
+    CHECK(call_status(f, "/kluis.v1.Cluster/RemoveNode", &removal.base) != KL_UNAVAILABLE);
+    upgrade.level = KL_LEVEL_FLOOR;
+    CHECK_OK(call_status(f, "/kluis.v1.Cluster/Upgrade", &upgrade.base));
+    CHECK_OK(call_status(f, "/kluis.v1.Identity/Providers", &providers.base));
+    fix_free(f);
+}
+
+/* A vault group follows the metadata group a moment later. Meanwhile it serves no call, whether
+ * that is a stale read or a step of another group's call. */
+TEST(upgrade, calls_wait_for_their_group)
+{
+    Kluis__V1__VaultListRequest list = KLUIS__V1__VAULT_LIST_REQUEST__INIT;
+    Kluis__V1__VaultCreateRequest create = KLUIS__V1__VAULT_CREATE_REQUEST__INIT;
+    const struct ask stale = {.method = "/kluis.v1.Vaults/List",
+                              .request = &list.base,
+                              .consistency = KLUIS__V1__CONSISTENCY__STALE};
+    struct fix *f = fix_new_at(1, KL_LEVEL_18);
+    char name[] = "early";
+    struct answer a;
+    uint64_t index;
+
+    fix_raise(f, 0, KL_LEVEL_FLOOR);
+    index = fake_store_index(f->stores[1]);
+    check_call(f, stale.method, &list.base, KL_UNAVAILABLE, "level", "group");
+    a = fix_ask(f, &stale);
+    CHECK_STATUS(a.st, KL_UNAVAILABLE);
+    answer_free(&a);
+    create.name = name;
+    CHECK_STATUS(call_status(f, "/kluis.v1.Vaults/Create", &create.base), KL_UNAVAILABLE);
+    CHECK_EQ(fake_store_index(f->stores[1]), index);
+    fake_store_lead(f->stores[1], 2);
+    CHECK_STATUS(call_status(f, stale.method, &list.base), KL_NOT_LEADER);
+    fake_store_lead(f->stores[1], 1);
+    fix_raise(f, 1, KL_LEVEL_FLOOR);
+    CHECK_OK(call_status(f, stale.method, &list.base));
+    make_vault(f, "vault", false);
     fix_free(f);
 }

@@ -447,7 +447,7 @@ static struct kl_round run_round(void *ctx)
     }
     (void)pthread_mutex_unlock(&s->lock);
     continue_jobs(s, group);
-    if (group != NULL) {
+    if (kl_env_may_work(s->env, 0)) {
         kl_group_status(group, &status);
     }
     if (status.ready && kl_group_read_local(group, &read) == KL_OK) {

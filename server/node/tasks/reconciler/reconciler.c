@@ -37,10 +37,8 @@ static void proposal_done(struct kl_proposal *p, enum kl_status status, uint64_t
 
 static bool level_allows(const struct kl_group_work *w, const Kluis__Log__Command *command)
 {
-    const uint32_t needs = kl_level_of(command);
-
-    return needs <= KL_LEVEL_1 || command->op_case == KLUIS__LOG__COMMAND__OP_LEVEL_RAISE ||
-           needs <= kl_env_level(w->reconciler->o.env, w->id);
+    return command->op_case == KLUIS__LOG__COMMAND__OP_LEVEL_RAISE ||
+           kl_level_of(command) <= kl_env_level(w->reconciler->o.env, w->id);
 }
 
 bool kl_reconciler_propose(struct kl_group_work *w, const Kluis__Log__Command *command,
@@ -190,8 +188,10 @@ static enum kl_status reconcile_group(struct kl_reconciler *s, struct kl_group_w
     struct kl_group_status status;
     struct kl_read read;
     enum kl_status st;
+    bool works;
 
     kl_group_status(w->group, &status);
+    works = status.ready && kl_env_may_work(s->o.env, w->id);
     st = kl_group_read_local(w->group, &read);
     if (st != KL_OK) {
         return st;
@@ -202,20 +202,22 @@ static enum kl_status reconcile_group(struct kl_reconciler *s, struct kl_group_w
     } else if (st == KL_OK) {
         if (status.ready) {
             kl_reconcile_level(w, &read.view);
-            kl_reconcile_clock(w, &read.view, record->level);
         }
-        /* A recovered group does no further work before its check (tasks/topology/copies.h). */
-        status.ready = status.ready && !kl_node_is_held(s->o.env->view, w->id);
-        visit_group(s,
-                    &(struct kl_reconciler_visit){w->group, w, &read.view, record, status.ready});
+        if (status.ready && record->level >= KL_LEVEL_FLOOR) {
+            kl_reconcile_clock(w, &read.view);
+        }
+        visit_group(s, &(struct kl_reconciler_visit){w->group, w, &read.view, record, works});
     }
     kl_group_read_local_end(w->group, &read);
     kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
     if (w->id == 0) {
         kl_registry_replace(s, w, status.ready);
     }
-    if (st == KL_OK && status.ready) {
+    /* A node can be removed below the floor. An unchecked group must keep its only voter. */
+    if (st == KL_OK && status.ready && !kl_node_is_held(s->o.env->view, w->id)) {
         kl_reconcile_members(w, &status);
+    }
+    if (st == KL_OK && works) {
         tick_retention(w);
     }
     return st;
@@ -311,7 +313,7 @@ static struct kl_round run_round(void *ctx)
         return (struct kl_round){s->status, PERIOD_US};
     }
     for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
-        if (s->groups[id] != NULL && !kl_node_is_held(s->o.env->view, id)) {
+        if (s->groups[id] != NULL && kl_env_may_work(s->o.env, id)) {
             tick_retention(s->groups[id]);
         }
     }

@@ -3,14 +3,13 @@
 
 #include "common/alloc.h"
 #include "server/core/calendar.h"
-#include "server/core/level.h"
 
 #include <stdlib.h>
 
 enum { IDLE_MS = 3600000 }; /* The longest time without an entry in the metadata group's log. */
 
-/* Writes an entry that changes nothing and is valid at every feature level. After a restart of all
- * nodes, the age of the last entry is taken for the length of the outage. */
+/* Writes an entry that changes nothing. After a restart of all nodes, the age of the last entry is
+ * taken for the length of the outage. */
 static void propose_sign_of_life(struct kl_group_work *w)
 {
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
@@ -37,7 +36,7 @@ static bool lag_is_outdated(const Kluis__Store__AppliedRecord *applied,
            llabs(applied->lag_ms - clock->lag_ms) > KL_CLOCK_AGREE_MS / 2;
 }
 
-void kl_reconcile_clock(struct kl_group_work *w, const struct kl_view *view, uint32_t level)
+void kl_reconcile_clock(struct kl_group_work *w, const struct kl_view *view)
 {
     const struct kl_task_env *env = w->reconciler->o.env;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
@@ -58,7 +57,7 @@ void kl_reconcile_clock(struct kl_group_work *w, const struct kl_view *view, uin
     update.begin_grace = state.restored_ms != 0 && clock.settled;
     command.op_case = KLUIS__LOG__COMMAND__OP_CLOCK_UPDATE;
     command.clock_update = &update;
-    if (level >= KL_LEVEL_18 && (update.begin_grace || lag_is_outdated(applied, &clock))) {
+    if (update.begin_grace || lag_is_outdated(applied, &clock)) {
         (void)kl_reconciler_propose(w, &command, NULL, NULL);
     } else if (w->id == 0 && clock.time_ms > applied->time_ms + IDLE_MS) {
         propose_sign_of_life(w);

@@ -91,7 +91,11 @@ static bool next_command(const struct kl_reconciler_options *o, uint16_t group,
     if (level < KL_LEVEL_NEWEST && all_new(o->env, o->new_cluster)) {
         return raise_to(out, KL_LEVEL_NEWEST);
     }
-    return level >= KL_LEVEL_2 && note_node(o->env, view, out);
+    /* This needs only a majority, because nodes below the floor cannot connect. */
+    if (level < KL_LEVEL_FLOOR) {
+        return raise_to(out, KL_LEVEL_FLOOR);
+    }
+    return note_node(o->env, view, out);
 }
 
 void kl_reconcile_level(struct kl_group_work *w, const struct kl_view *view)

@@ -71,7 +71,7 @@ void kl_reconcile_members(struct kl_group_work *w, const struct kl_group_status 
 /* ---- reconciler_clock.c ---- */
 
 /* Proposes what the group must store about the time, if anything. Runs on the group's leader. */
-void kl_reconcile_clock(struct kl_group_work *w, const struct kl_view *view, uint32_t level);
+void kl_reconcile_clock(struct kl_group_work *w, const struct kl_view *view);
 
 /* ---- reconciler_levels.c ---- */
 

@@ -3,8 +3,8 @@
 
 #include "common/alloc.h"
 #include "common/names.h"
-#include "server/core/level.h"
 #include "server/core/move/move.h"
+#include "server/core/topology.h"
 #include "server/handlers/backup/origin.h"
 #include "server/moves/copies.h"
 #include "server/moves/step.h"
@@ -19,7 +19,7 @@
 
 enum {
     PERIOD_US = 250000,
-    UPGRADE_US = 5000000, /* The interval between checks that wait for feature level 16. */
+    UNCHECKED_US = 5000000, /* The interval between checks while the groups serve without one. */
     REDIRECTS_MAX = 2,
     REPLY_MAX = 1u << 20,
     FACTS_MAX = 1u << 30, /* In bytes, which is about four million vaults. */
@@ -33,7 +33,7 @@ struct kl_node_copies {
     const char *data_dir;
     atomic_bool *unchecked;
     bool noted[KL_GROUPS_MAX]; /* The data directory has the group's note. */
-    bool said_level;
+    bool said_unchecked;
     bool identity_changed; /* The metadata group has replaced old_identity. */
     uint8_t old_identity[KL_ID_LEN];
     uint64_t due_us;                 /* The monotonic time before which no pass starts. */
@@ -147,7 +147,6 @@ struct pass {
      * after the others were read. */
     struct kl_buf facts, again;
     uint16_t group; /* The group that was called last. */
-    uint32_t level; /* The feature level of that group. */
     bool repaired;  /* The pass has changed something, or has seen a change. */
     char waits[KL_PROBLEM_TEXT_LEN];
 };
@@ -175,7 +174,7 @@ static enum kl_status add_fact(const Kluis__V1__CopyFact *from, uint16_t group, 
     return kl_buf_put(to, &fact, sizeof fact);
 }
 
-/* Appends a group's facts to *to. Returns KL_UNIMPLEMENTED if the cluster is below level 16. */
+/* Appends a group's facts to *to. */
 static enum kl_status collect(struct kl_node_copies *c, struct pass *p, uint16_t group,
                               struct kl_buf *to)
 {
@@ -194,8 +193,6 @@ static enum kl_status collect(struct kl_node_copies *c, struct pass *p, uint16_t
         if (page == NULL) {
             return KL_NO_MEMORY;
         }
-        p->level = page->level;
-        st = group == 0 && page->level < KL_LEVEL_16 ? KL_UNIMPLEMENTED : KL_OK;
         p->groups.recovered[group] = p->groups.recovered[group] || page->unchecked;
         for (size_t i = 0; to == &p->facts && i < page->n_groups; i++) {
             p->groups.active[page->groups[i] % KL_GROUPS_MAX] = true;
@@ -358,10 +355,9 @@ static enum kl_status run_pass(struct kl_node_copies *c, struct pass *p)
 
     memcpy(p->groups.recovered, c->noted, sizeof c->noted);
     st = collect(c, p, 0, &p->facts);
-    if (st == KL_UNIMPLEMENTED) {
-        return st;
+    if (st == KL_OK) {
+        st = change_identity(c, p);
     }
-    st = st == KL_OK && p->level >= KL_LEVEL_18 ? change_identity(c, p) : st;
     for (uint16_t id = 1; st == KL_OK && id < KL_GROUPS_MAX; id++) {
         st = p->groups.active[id] ? collect(c, p, id, &p->facts) : KL_OK;
     }
@@ -378,7 +374,7 @@ static enum kl_status run_pass(struct kl_node_copies *c, struct pass *p)
         (void)snprintf(p->waits, sizeof p->waits, "group %u: %s", (unsigned)p->group,
                        kl_status_info(st)->text);
     }
-    return st == KL_UNIMPLEMENTED ? KL_UNAVAILABLE : st;
+    return st;
 }
 
 /* ---- fenced copies ---- */
@@ -466,6 +462,24 @@ static void release(struct kl_node_copies *c, bool checked)
     }
 }
 
+/* Returns true if the cluster has not stored its topology, so that no vault can ever have moved.
+ * The data of a cluster that was below feature level 14 stays so while one of its regions is lost. */
+static bool lacks_topology(const struct kl_node_copies *c)
+{
+    struct kl_group *metadata = kl_env_replica(c->env, 0);
+    Kluis__Store__TopologyRecord *record = NULL;
+    struct kl_read read;
+    enum kl_status st;
+
+    if (!kl_env_has_caught_up(c->env) || kl_group_read_local(metadata, &read) != KL_OK) {
+        return false;
+    }
+    st = kl_core_topology(&read.view, &record);
+    kl_group_read_local_end(metadata, &read);
+    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
+    return st == KL_NOT_FOUND;
+}
+
 static void check(struct kl_node_copies *c)
 {
     struct pass p = {.facts = KL_BUF(FACTS_MAX), .again = KL_BUF(FACTS_MAX)};
@@ -476,14 +490,15 @@ static void check(struct kl_node_copies *c)
     (void)pthread_mutex_lock(&c->lock);
     memcpy(c->waits, p.waits, sizeof c->waits);
     (void)pthread_mutex_unlock(&c->lock);
-    if (st == KL_UNIMPLEMENTED) {
-        if (!c->said_level) {
+    if (kl_is_silence(st) && p.group != 0 && lacks_topology(c)) {
+        if (!c->said_unchecked) {
             kl_log(KL_LOG_WARN, "recover",
-                   "the cluster is below feature level 16, so the recovered groups serve vaults "
-                   "that may have moved away hint=\"run kluis cluster upgrade to check them\"");
+                   "a group does not answer, so the recovered groups serve before their check; no "
+                   "vault can have moved, because the regions are not stored yet group=%u",
+                   (unsigned)p.group);
         }
-        c->said_level = true;
-        c->due_us = kl_clock_mono_us(c->env->clock) + UPGRADE_US;
+        c->said_unchecked = true;
+        c->due_us = kl_clock_mono_us(c->env->clock) + UNCHECKED_US;
         release(c, false);
     } else if (st == KL_OK && !p.repaired) {
         release(c, true);

@@ -7,10 +7,10 @@
  * but is not held back: a stale claim can only lead to a group that refuses the call.
  *
  * The check collects the facts of every group, proposes the repairs that server/moves/copies.h
- * chooses, and starts again until it finds none. It needs feature level 16. Below that level the
- * groups serve without it, and it runs after the upgrade.
+ * chooses, and starts again until it finds none. Only a cluster that has not stored its topology
+ * lets the groups serve while another group does not answer.
  *
- * From level 18 on, the check first changes the cluster's identity (server/core/backups.h). The
+ * The check first changes the cluster's identity (server/core/backups.h). The
  * recovery itself cannot, because it may take over a vault group and not the metadata group.
  */
 #ifndef KL_NODE_TASKS_COPIES_H

@@ -41,7 +41,7 @@ static void log_end(const Kluis__Store__MoveRecord *move)
 static struct kl_round run_round(void *ctx)
 {
     const struct kl_node_moves *m = ctx;
-    const enum kl_status st = kl_move_driver_tick(m->driver);
+    const enum kl_status st = kl_env_may_work(m->env, 0) ? kl_move_driver_tick(m->driver) : KL_OK;
     const bool leads = kl_group_leader(kl_env_replica(m->env, 0)) == m->env->view->node_id;
 
     return (struct kl_round){st, leads ? TICK_US : FOLLOWER_TICK_US};

@@ -218,21 +218,43 @@ static void show_step(struct kl_topology_driver *d, const char *text, unsigned l
     }
 }
 
+/* Names a node whose configuration cannot be compared now. Returns false if there is none. */
+static bool misses_node(const struct kl_task_env *env, char why[KL_TOPOLOGY_WHY_LEN])
+{
+    const size_t n = env->view->nodes_n;
+
+    for (size_t i = 0; i < n; i++) {
+        const struct kl_node_info *node = &env->view->nodes[i];
+
+        if ((node->marks & KL_NODE_REMOVED) == 0 && !kl_env_reaches(env, node->node_id)) {
+            (void)snprintf(why, KL_TOPOLOGY_WHY_LEN,
+                           "the regions are stored once %s is connected; start or remove that node",
+                           node->name);
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Stores the topology of the configuration. A new cluster lacks one, and so does the data of a
+ * cluster that was below feature level 14. */
 static void adopt(struct kl_topology_driver *d, struct kl_group_work *w,
-                  const struct kl_node_layout *layout, const struct kl_view *metadata)
+                  const struct kl_node_layout *layout)
 {
     const struct kl_node_view *view = d->env->view;
     char why[KL_TOPOLOGY_WHY_LEN] = "";
-    uint32_t level = 0;
 
-    if (kl_core_level(metadata, &level) != KL_OK || level < KL_LEVEL_14 ||
-        !has_answers(d, layout)) {
+    if (misses_node(d->env, why)) {
+        show_step(d, why, 0);
+        return;
+    }
+    if (!has_answers(d, layout)) {
         return;
     }
     for (size_t i = 0; i < layout->all_n; i++) {
         const Kluis__V1__GroupStateResponse *a = d->questions[layout->all[i]].answer;
 
-        if (a == NULL || a->level < KL_LEVEL_14) {
+        if (a == NULL || a->level < KL_LEVEL_FLOOR) {
             return;
         }
     }
@@ -283,7 +305,7 @@ void kl_topology_driver_tick(struct kl_topology_driver *d, struct kl_group_work 
         return;
     }
     if (t->revision == 0) {
-        adopt(d, w, layout, metadata);
+        adopt(d, w, layout);
         return;
     }
     if ((changing && !has_answers(d, layout)) || !count_nodes(d, metadata) ||

@@ -2,8 +2,7 @@
  * Carries out changes of the topology on the leader of the metadata group. The driver asks the
  * groups' leaders for their members, and proposes the steps that kl_topology_next_step() chooses.
  * It keeps no state that a later leader would need.
- * It also adopts the topology of the configuration, once every group has feature level 14. A stored
- * topology therefore implies that level.
+ * It also adopts the topology of the configuration, once every group has reached KL_LEVEL_FLOOR.
  */
 #ifndef KL_NODE_TASKS_TOPOLOGY_DRIVER_H
 #define KL_NODE_TASKS_TOPOLOGY_DRIVER_H

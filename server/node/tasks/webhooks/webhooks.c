@@ -106,7 +106,7 @@ static struct kl_group *led_group(const struct kl_webhooks *s, uint16_t id, uint
     struct kl_group *group = kl_env_replica(s->env, id);
     struct kl_group_status status;
 
-    if (group == NULL || kl_group_withholds(group) || kl_node_is_held(s->env->view, id)) {
+    if (group == NULL || kl_group_withholds(group) || !kl_env_may_work(s->env, id)) {
         return NULL;
     }
     kl_group_status(group, &status);

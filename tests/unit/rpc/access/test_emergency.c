@@ -224,19 +224,18 @@ TEST(emergency, a_recovered_replica_waits_for_its_check)
     fix_free(o.f);
 }
 
-TEST(emergency, need_the_feature_level)
+TEST(emergency, need_the_floor)
 {
-    struct fix *f = fix_new(1);
+    struct fix *f = fix_new_at(1, KL_LEVEL_18);
     struct kl_dispatch *d = f->nodes[0].dispatch;
 
-    fix_raise(f, METADATA, KL_LEVEL_15);
     kl_emergency_configure(d, DURATION_MS, ELECTION_MS);
     lose_leader(f, VAULTS, 100);
     pass(f, 10);
-    CHECK(kl_emergency_lacks_level(d) && !kl_emergency_status(d).serving);
-    fix_raise(f, METADATA, KL_LEVEL_16);
-    pass(f, 1);
-    CHECK(!kl_emergency_lacks_level(d) && kl_emergency_status(d).serving);
+    CHECK(!kl_emergency_status(d).serving);
+    fix_raise(f, METADATA, KL_LEVEL_FLOOR);
+    fix_raise(f, VAULTS, KL_LEVEL_FLOOR);
+    CHECK(kl_emergency_status(d).serving);
     fix_free(f);
 }
 
