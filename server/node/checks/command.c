@@ -1,8 +1,10 @@
 /* Implements kluisd --check, and the change from root to the node's user. */
 #include "server/node/checks/start.h"
 
+#include "server/core/level.h"
 #include "server/node/node.h"
 #include "server/node/node_parts.h"
+#include "server/raft/log/offline.h"
 
 #include <errno.h>
 #include <grp.h>
@@ -242,6 +244,32 @@ static enum kl_status check(void *path, const struct kl_config *config, bool as_
     return check_hsm(path, config, &needed, why);
 }
 
+static enum kl_status read_level(void *level, const struct kl_view *view)
+{
+    return kl_core_level(view, level);
+}
+
+/* Warns if a start would raise the data directory to the floor. A running node is not disturbed,
+ * because the level is read from a copy of the store. Only a start judges an unreadable store. */
+static void check_level(void *path, const struct kl_config *config)
+{
+    char dir[KL_NODE_PATH_LEN];
+    char text[KL_START_WHY_LEN];
+    uint32_t level = 0;
+
+    (void)snprintf(dir, sizeof dir, "%s/g0", config->data_dir);
+    if (kl_offline_read(dir, read_level, &level, text, sizeof text) != KL_OK ||
+        level >= KL_LEVEL_FLOOR) {
+        return;
+    }
+    (void)snprintf(text, sizeof text,
+                   "the data directory is at feature level %u, and this release raises it to %d "
+                   "when it starts, which cannot be undone; stop all nodes and copy their data "
+                   "directories before you start any, or first run kluis cluster upgrade on 0.19.2",
+                   (unsigned)level, KL_LEVEL_FLOOR);
+    print_warning(path, text);
+}
+
 int kl_start_check_main(const char *path, const struct kl_config *config)
 {
     void *arg = (void *)(uintptr_t)path;
@@ -270,6 +298,7 @@ int kl_start_check_main(const char *path, const struct kl_config *config)
         return KL_EXIT_CONFIG;
     }
     kl_node_warn(config, path, print_warning, arg);
+    check_level(arg, config);
     (void)printf("%s: ok\n", path);
     return KL_EXIT_OK;
 }

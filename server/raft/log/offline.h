@@ -1,6 +1,7 @@
 /*
  * Inspects the log of a stopped group, and makes the one change that restarts a group whose
  * majority is lost. This is for kluisd recover; the caller holds the lock of the data directory.
+ * Without the lock, only kl_offline_read() is allowed, and it may fail while the node runs.
  * All functions block.
  *
  * A damaged log stops a starting node, but not recovery, because the other replicas are lost.

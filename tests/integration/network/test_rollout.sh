@@ -33,7 +33,7 @@ END
 # evicts PODS: runs one round, which must evict exactly these pods.
 evicts() {
     : >evicted
-    bash etc/kluis/scripts/rollout 600 n-{0,1,2}.test >log || true
+    bash etc/kluis/scripts/rollout 600 n-{0,1,2}.test >log 2>&1 || true
     [ "$(cat evicted)" = "$1" ] || fail "evicted '$(cat evicted)' instead of '$1': $(cat log)"
 }
 reports() { echo "kluis_problem{kind=\"$2\",level=\"notice\"} $3" >"$1.test.metrics"; }
@@ -52,6 +52,11 @@ done
 revision=new evicts ''
 grep -q 'all 3 nodes are current' log || fail "a rollout without restarts must succeed: $(cat log)"
 reports n-2 emergency_reads 0
+evicts n-0
+echo 'kluis_feature_level{group="0"} 17' >n-2.test.metrics
+evicts ''
+grep -q 'run kluis cluster upgrade' log || fail "the step is not named: $(cat log)"
+echo 'kluis_feature_level{group="0"} 19' >n-2.test.metrics
 evicts n-0
 rm n-2.test.metrics
 unready=n-2 evicts n-2
