@@ -12,9 +12,10 @@
  * its evidence. It is never "all is well" while a node reports any problem
  * (server/node/metrics/health.c).
  *
- * Scripts such as deploy/systemd/kluis-restart match this text, so its wording must not change.
+ * Scripts compare it with "all is well", so those words must not change.
  */
-#include "client/cli/cluster/cluster.h"
+#include "client/cli/cluster/health_summary.h"
+
 #include "client/cli/util/util.h"
 #include "common/buf.h"
 
@@ -45,6 +46,7 @@ struct verdict {
     struct names closed;  /* regions whose leader is sealed */
     struct names blind;   /* regions whose leader has no current view of the metadata group */
     struct names growing; /* regions with a new group that cannot accept writes yet */
+    bool may_restart;     /* nothing is wrong that makes the restart of a node unsafe */
     struct kl_buf text;
 };
 
@@ -132,9 +134,8 @@ static bool runs(const json_t *node)
 enum style {
     QUOTED,  /* The node's message is always included in the summary. */
     SYMPTOM, /* The message is included only if the summary names no cause, such as a lost node. */
-    WORDED,  /* The summary has its own wording, which also works for nodes of older releases. */
+    WORDED,  /* The summary has its own wording. */
     LATE,    /* The message is always included, after the problems that make a restart unsafe. */
-    LAST,    /* The message ends the summary, after words that released restart scripts accept. */
 };
 
 /* The problems of scheduled work. They do not affect writes, so the summary ends with them. */
@@ -175,7 +176,7 @@ static enum style style_of(const json_t *problem)
             return WORDED;
         }
     }
-    return is_true(problem, "allowsRestart") ? LAST : QUOTED;
+    return is_true(problem, "allowsRestart") ? LATE : QUOTED;
 }
 
 /* Returns the node's first problem whose `key` has this value, or NULL. */
@@ -192,8 +193,7 @@ static const json_t *find_problem(const json_t *node, const char *key, const cha
 }
 
 /* Appends "n1 and n2: MESSAGE" when nodes[first] is the first node with this message. */
-static void quote(struct verdict *v, const json_t *nodes, size_t first, const char *before,
-                  const char *message)
+static void quote(struct verdict *v, const json_t *nodes, size_t first, const char *message)
 {
     struct names names = {.n = 0};
 
@@ -206,7 +206,7 @@ static void quote(struct verdict *v, const json_t *nodes, size_t first, const ch
         }
         add(&names, name_of(json_array_get(nodes, i)));
     }
-    put_clause(v, before, &names, ": ", ": ");
+    put_clause(v, "", &names, ": ", ": ");
     put(v, message);
 }
 
@@ -218,8 +218,7 @@ static void quote_all(struct verdict *v, const json_t *nodes, enum style style)
 
         for (size_t k = 0; !is_true(node, "removed") && k < json_array_size(problems); k++) {
             if (style_of(json_array_get(problems, k)) == style) {
-                quote(v, nodes, i, style == LAST ? "scheduled self-checks warn on " : "",
-                      kl_cli_get_text(json_array_get(problems, k), "message"));
+                quote(v, nodes, i, kl_cli_get_text(json_array_get(problems, k), "message"));
             }
         }
     }
@@ -524,7 +523,6 @@ static void compose(struct verdict *v, const json_t *nodes, const struct names *
 {
     /* true if every vault group accepts writes */
     const bool vaults = v->stopped.n + v->waiting.n + v->refused.n + v->closed.n == 0;
-    bool may_restart;
 
     put_clause(v, "no majority in ", &v->stopped, ": writes stopped", ": writes stopped");
     put_clause(v, "no leader in ", &v->waiting, ": writes wait for one", ": writes wait for one");
@@ -558,18 +556,18 @@ static void compose(struct verdict *v, const json_t *nodes, const struct names *
     if (v->text.len == 0) {
         quote_all(v, nodes, SYMPTOM);
     }
-    may_restart = v->text.len == 0;
+    v->may_restart = v->text.len == 0;
     quote_all(v, nodes, LATE);
-    put(v, may_restart && v->text.len != 0 ? "; writes go on" : "");
+    put(v, v->may_restart && v->text.len != 0 ? "; writes go on" : "");
     put_clause(v, "the certificate ends soon of ", &v->ending, "", "");
     put_clause(v, "scheduled backups fail on ", &v->unsaved, "", "");
     put_scheduled(v, nodes);
 }
 
-/* Appends the state of the cluster time. Released restart scripts accept the word "scheduled". */
+/* Appends the state of the cluster time. */
 static void put_clock(struct verdict *v, const json_t *result)
 {
-    enum { MINUTE_S = 60, HOUR_S = 3600, CALENDAR_LEVEL = 18 };
+    enum { MINUTE_S = 60, HOUR_S = 3600 };
     const json_t *clock = json_object_get(result, "clock");
     const long long lag_s = json_integer_value(json_object_get(clock, "lagMs")) / 1000;
     const long long s = lag_s < 0 ? -lag_s : lag_s;
@@ -590,13 +588,12 @@ static void put_clock(struct verdict *v, const json_t *result)
         v->text.len == 0 ? "" : "; ", s / HOUR_S / 24, s / HOUR_S % 24, s % HOUR_S / MINUTE_S,
         s % MINUTE_S, lag_s < 0 ? "ahead of" : "behind");
     put(v, text);
-    put(v, json_integer_value(json_object_get(result, "level")) < CALENDAR_LEVEL
-               ? ", and so do backups, renewals and revocation lists until kluis cluster upgrade"
-               : " (see kluis cluster confirm-time --help)");
+    put(v, " (see kluis cluster confirm-time --help)");
 }
 
-json_t *kl_cli_verdict(const json_t *result, const Kluis__V1__ClusterStatusResponse *first,
-                       bool all)
+/* Judges the status, and returns the summary. */
+static json_t *summarize(const json_t *result, const Kluis__V1__ClusterStatusResponse *first,
+                         bool all, bool *may_restart)
 {
     const json_t *nodes = json_object_get(result, "nodes");
     const json_t *groups = json_object_get(result, "groups");
@@ -639,11 +636,28 @@ json_t *kl_cli_verdict(const json_t *result, const Kluis__V1__ClusterStatusRespo
         /* A node other than the first may be the only one that holds back purges. */
         quote_all(v, nodes, WORDED);
     }
-    quote_all(v, nodes, LAST);
     put(v, v->text.len == 0 ? "all is well" : "");
     out = kl_cli_must(json_stringn((const char *)v->text.ptr, v->text.len));
     json_decref(soon);
     kl_buf_wipe(&v->text);
+    *may_restart = v->may_restart;
     kl_free(v);
     return out;
+}
+
+json_t *kl_cli_verdict(const json_t *result, const Kluis__V1__ClusterStatusResponse *first,
+                       bool all)
+{
+    bool may_restart;
+
+    return summarize(result, first, all, &may_restart);
+}
+
+bool kl_cli_may_restart(const json_t *result, const Kluis__V1__ClusterStatusResponse *first,
+                        bool all)
+{
+    bool may_restart;
+
+    json_decref(summarize(result, first, all, &may_restart));
+    return all && may_restart;
 }

@@ -54,7 +54,7 @@ def a_refused_reload_is_reported_until_one_succeeds(cluster):
     assert refused.returncode == 3 and "rights" in refused.stderr, refused
     cluster.await_health("n1: the node would not survive a restart: n1.conf")
     edit("n1.conf", "rights = raed", "rights = *")
-    until("a warning", lambda: cluster.health().startswith("scheduled self-checks warn on n1: the last reload"))
+    until("a warning", lambda: cluster.health().startswith("n1: the last reload"))
     assert would_restart(cluster, 60)[0], "a restart is safe now, and would apply the file"
     reload(cluster, 1)
     cluster.await_health()
@@ -84,7 +84,7 @@ def a_failed_hsm_moves_leadership_only_to_a_working_one(cluster):
     cluster.kluis(SIGN)
     break_hsm(cluster, 1)
     until("another node to sign", lambda: cluster.succeeds(SIGN))
-    cluster.await_health("scheduled self-checks warn on n1: the HSM has failed")
+    cluster.await_health("n1: the HSM has failed")
     for n in 2, 3:
         break_hsm(cluster, n)
     until("all HSMs to fail", lambda: cluster.problem("hsm_failed").count("hsm_failed") == 3)

@@ -1,5 +1,5 @@
 /* Tests the one-line health summary at the top of `kluis cluster status`. */
-#include "client/cli/cluster/cluster.h"
+#include "client/cli/cluster/health_summary.h"
 #include "client/cli/util/util.h"
 #include "tests/lib/test.h"
 
@@ -85,7 +85,7 @@ static json_t *group_json(const struct view *view, size_t g)
         leader > NODES ? 0 : (int)leader, "lease", !view->no_lease[g], "members", members);
 }
 
-static void check(const struct view *view, const char *want)
+static bool check(const struct view *view, const char *want)
 {
     static uint32_t groups[GROUPS] = {0, 1, 2};
     const uint64_t now_s = 1767323045;
@@ -95,6 +95,7 @@ static void check(const struct view *view, const char *want)
     Kluis__V1__NodeStatus *listed[NODES];
     json_t *result = json_pack("{s:[], s:[], s:{s:b, s:s?}}", "nodes", "groups", "clock",
                                "purgesHeld", view->held != NULL, "reason", view->held);
+    bool may_restart;
     json_t *said;
 
     clock.wall_ms = now_s * 1000;
@@ -121,8 +122,10 @@ static void check(const struct view *view, const char *want)
                          view->creating ? "creating" : "active"));
     said = kl_cli_verdict(result, &first, !view->one_asked);
     CHECK_STR(json_string_value(said), want);
+    may_restart = kl_cli_may_restart(result, &first, !view->one_asked);
     json_decref(said);
     json_decref(result);
+    return may_restart;
 }
 
 #define DOWN "unreachable"
@@ -293,18 +296,21 @@ TEST(verdict, symptoms)
           "the certificate ends soon of n2");
 }
 
-/* kluis-restart reads only the first clause, so a problem that it accepts must not hide another. */
+/* A problem that allows a restart must not hide one that does not. */
 TEST(verdict, https_certificate_follows_the_problems_of_replication)
 {
     struct view view = {.problem = {{"https_untrusted", "warning", "a former CA", 0}}};
 
-    check(&view, "n1: a former CA; writes go on");
+    CHECK(check(&view, "n1: a former CA; writes go on"));
     view.state[2] = DOWN;
-    check(&view, "n3 is down; writes go on; n1: a former CA");
-    check(&(struct view){.problem = {{"https_untrusted", "warning", "a former CA", 0},
-                                     {"peer_disconnected", "notice", "n3 is not connected", 0}}},
-          "n2: n3 is not connected; n1: a former CA");
-    check(&(struct view){.problem = {{"https_untrusted", "warning", "a former CA", 0},
-                                     {"seal_file_stale", "notice", "an old seal", 0}}},
-          "n2: an old seal; writes go on; n1: a former CA");
+    CHECK(!check(&view, "n3 is down; writes go on; n1: a former CA"));
+    CHECK(!check(
+        &(struct view){.problem = {{"https_untrusted", "warning", "a former CA", 0},
+                                   {"peer_disconnected", "notice", "n3 is not connected", 0}}},
+        "n2: n3 is not connected; n1: a former CA"));
+    CHECK(!check(&(struct view){.problem = {{"https_untrusted", "warning", "a former CA", 0},
+                                            {"seal_file_stale", "notice", "an old seal", 0}}},
+                 "n2: an old seal; writes go on; n1: a former CA"));
+    CHECK(check(&(struct view){}, "all is well"));
+    CHECK(!check(&(struct view){.one_asked = true}, "all is well"));
 }
