@@ -122,7 +122,7 @@ enum kl_status kl_settings_check_groups(const struct kl_config *c,
             (void)snprintf(err, err_len,
                            "region %s: shards = %u, but the cluster was made with %u; the file "
                            "cannot change the number of shards: put shards = %u back, then run "
-                           "kluis cluster upgrade and kluis region update",
+                           "kluis region update",
                            r->name, r->shards, r->shards > noted ? noted : with_log,
                            r->shards > noted ? noted : with_log);
             return KL_INVALID_ARGUMENT;

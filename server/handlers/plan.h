@@ -223,7 +223,7 @@ struct kl_call {
     uint64_t expires_ms;  /* The value for Command.expires_ms in the commands of this call. */
     uint64_t time_ms;     /* The cluster time when the call was accepted, or 0 if it is unknown. */
     uint64_t calendar_ms; /* The calendar time then, for the validity of keys and certificates. */
-    uint64_t login_ms;    /* The time then for logins and tokens; see kl_node_clock_login(). */
+    uint64_t login_ms;    /* The time then for logins and tokens. */
     /* The monotonic time after which the caller no longer waits for the reply. */
     uint64_t deadline_us;
     /* `gone` returns true if the caller has already stopped waiting; it is NULL if that cannot be

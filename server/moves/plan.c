@@ -3,7 +3,6 @@
 
 #include "common/alloc.h"
 #include "common/names.h"
-#include "server/core/level.h"
 #include "server/core/move/move.h"
 #include "server/topology/record.h"
 
@@ -237,18 +236,14 @@ enum kl_status kl_move_plan_start(const struct kl_view *metadata, const struct k
 {
     Kluis__Store__ClaimRecord *claim = NULL;
     struct facts *f = NULL;
-    uint32_t level = KL_LEVEL_1;
     enum kl_status st = facts_read(metadata, &f);
 
     kl_move_command_init(c, KLUIS__STORE__MOVE_UPDATE__ACTION__START, 0);
-    if (st == KL_NOT_FOUND && kl_core_level(metadata, &level) == KL_OK && level >= KL_LEVEL_14) {
-        /* The regions are stored a moment after the upgrade, and clients retry this status. */
+    if (st == KL_NOT_FOUND) {
+        /* The regions are stored a moment after the first start, and clients retry this status. */
         st = refuse(c, KL_UNAVAILABLE, "vault",
                     "the cluster has not stored its regions yet; if this persists, read the log of "
                     "the metadata group's leader");
-    } else if (st == KL_NOT_FOUND) {
-        st = refuse(c, KL_QUORUM, "vault",
-                    "the cluster has not stored its regions yet; run kluis cluster upgrade");
     } else if (st == KL_OK) {
         st = kl_core_claim(metadata, NULL, wish->vault, &claim);
         if (st == KL_NOT_FOUND || st == KL_VAULT_NOT_FOUND) {

@@ -91,7 +91,7 @@ static enum kl_status open_service(struct kl_node *node, char *err, size_t err_l
         .clock = &kl_real_clock,
         .agreed = kl_node_clock_agreed(node->clock),
         .calendar = kl_node_clock_calendar(node->clock),
-        .login = kl_node_clock_login(node->clock),
+        .login = kl_node_clock_calendar(node->clock),
         .entropy = &kl_real_entropy,
         .node = &node->view,
         .audit = node->audit,

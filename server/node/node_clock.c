@@ -18,12 +18,11 @@ enum { MESSAGE_MAX = 256 };
 
 struct kl_node_clock {
     struct kl_node_clock_options options;
-    struct kl_clock agreed, calendar, login;
+    struct kl_clock agreed, calendar;
     /* The two times as offsets from the monotonic clock, readable without the lock. INT64_MIN while
      * they are unknown. */
     atomic_int_least64_t time_us, calendar_us;
     atomic_bool slowed; /* The cluster time runs slower, so time_us does not describe it. */
-    atomic_bool has_older_node;
     atomic_bool hears_majority;
     atomic_uint_least64_t grace_us; /* The monotonic time at which the day of grace ends, or 0. */
     atomic_bool held;
@@ -83,27 +82,14 @@ static uint64_t calendar_ms(void *ctx)
     return now_ms(nc, atomic_load(&nc->calendar_us));
 }
 
-static uint64_t login_ms(void *ctx)
-{
-    struct kl_node_clock *nc = ctx;
-
-    return atomic_load(&nc->has_older_node) ? agreed_ms(nc) : calendar_ms(nc);
-}
-
 const struct kl_clock *kl_node_clock_calendar(const struct kl_node_clock *nc)
 {
     return &nc->calendar;
 }
 
-const struct kl_clock *kl_node_clock_login(const struct kl_node_clock *nc)
-{
-    return &nc->login;
-}
-
 uint64_t kl_node_clock_vouched_ms(struct kl_node_clock *nc)
 {
-    return atomic_load(&nc->hears_majority) && !atomic_load(&nc->has_older_node) ? calendar_ms(nc)
-                                                                                 : 0;
+    return atomic_load(&nc->hears_majority) ? calendar_ms(nc) : 0;
 }
 
 bool kl_node_clock_in_grace(struct kl_node_clock *nc)
@@ -180,7 +166,6 @@ static void told(struct kl_node_clock *nc, uint64_t from, const Kluis__Peer__Clo
         .lead_ms = tell->lead_ms,
         .last_entry_ms = tell->last_entry_ms,
         .lagging = tell->lagging,
-        .older = !tell->has_calendar,
     };
 
     (void)pthread_mutex_lock(&nc->lock);
@@ -280,7 +265,6 @@ static void publish_locked(struct kl_node_clock *nc)
     /* A reader that finds the cluster time known must also find the calendar time. */
     atomic_store(&nc->calendar_us, nc->clock.known ? nc->clock.calendar_us : INT64_MIN);
     atomic_store(&nc->hears_majority, nc->clock.heard_n >= kl_cluster_clock_majority(&nc->clock));
-    atomic_store(&nc->has_older_node, kl_cluster_clock_has_older_node(&nc->clock));
     atomic_store(&nc->time_us, nc->clock.known ? nc->clock.time_us : INT64_MIN);
     atomic_store(&nc->slowed, nc->clock.excess_us != 0);
     nc->has_differed = nc->has_differed || nc->clock.excess_us != 0;
@@ -314,8 +298,8 @@ void kl_node_clock_learn(struct kl_node_clock *nc, const struct kl_view *metadat
     if (kl_core_applied(metadata, NULL, &applied) == KL_OK &&
         kl_core_group(metadata, NULL, &group) == KL_OK &&
         kl_core_clock(metadata, &state) == KL_OK) {
-        /* Below level 18 no command can record when the day began, so it begins with each start.
-         * It outlasts an upgrade, because the other groups reach the new level later. */
+        /* A restored backup from below level 18 has no record of when its day of grace began. The
+         * day outlasts the raise to the floor, because the other groups are raised later. */
         if (state.restored_ms != 0 && group->level < KL_LEVEL_18 &&
             atomic_load(&nc->grace_us) == 0) {
             atomic_store(&nc->grace_us, kl_clock_mono_us(nc->options.clock) + group->day_ms * 1000);
@@ -432,7 +416,6 @@ enum kl_status kl_node_clock_new(const struct kl_node_clock_options *options,
     nc->options.ids = NULL; /* The caller's array is valid only during this call. */
     nc->agreed = (struct kl_clock){nc, agreed_mono_us, agreed_ms};
     nc->calendar = (struct kl_clock){nc, agreed_mono_us, calendar_ms};
-    nc->login = (struct kl_clock){nc, agreed_mono_us, login_ms};
     atomic_init(&nc->time_us, INT64_MIN);
     atomic_init(&nc->calendar_us, INT64_MIN);
     atomic_init(&nc->held, true);

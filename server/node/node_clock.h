@@ -36,11 +36,8 @@ void kl_node_clock_free(struct kl_node_clock *nc); /* NULL is allowed */
 const struct kl_clock *kl_node_clock_agreed(const struct kl_node_clock *nc);
 /* Returns such a clock for the calendar time. */
 const struct kl_clock *kl_node_clock_calendar(const struct kl_node_clock *nc);
-/* Returns such a clock for logins and tokens. It gives the calendar time, except while a node of a
- * release without calendar time is running: all nodes must accept each other's tokens. */
-const struct kl_clock *kl_node_clock_login(const struct kl_node_clock *nc);
 /* Returns the calendar time for other nodes to judge their calls by. It is 0 unless it rests on a
- * majority of the clocks, and logins use it too. */
+ * majority of the clocks. */
 uint64_t kl_node_clock_vouched_ms(struct kl_node_clock *nc);
 /* Returns true while the cluster time is in doubt, in which case scheduled purges must not run.
  * Cheap to call. ctx is the struct kl_node_clock. */
@@ -56,7 +53,7 @@ void kl_node_clock_members(struct kl_node_clock *nc, const uint64_t *ids, size_t
 /* Takes what the metadata group has stored about the time. Call it before each tick. */
 void kl_node_clock_learn(struct kl_node_clock *nc, const struct kl_view *metadata);
 /* Returns true during the day after the restore of a cluster backup from below feature level 18, in
- * which no purge may be scheduled. From that level on, the state machine gives the day of grace. */
+ * which no purge may be scheduled. For later backups, the state machine gives the day of grace. */
 bool kl_node_clock_in_grace(struct kl_node_clock *nc);
 /* Updates the cluster time and polls the peers' clocks. Call it several times a second from one
  * thread. last_entry_ms is the timestamp of the newest log entry applied in any group. */

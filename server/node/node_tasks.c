@@ -307,7 +307,7 @@ enum kl_status kl_node_start_tasks(struct kl_node *node)
     const struct kl_backups_options backups = {
         .fits = kl_disk_share_backup_fits,
         .clock = env->clock,
-        .login = kl_node_clock_login(node->clock),
+        .login = kl_node_clock_calendar(node->clock),
         .node = c->self,
         .endpoint = kl_config_self(c)->client_address,
         .seal = node->view.seal,

@@ -102,9 +102,7 @@ static void take_refusal(struct ask *ask, struct kl_bytes body)
     struct kl_introduction_answer answer = {
         .status = KL_PROTOCOL,
         .refused = true,
-        /* An earlier release takes the request for a handshake, and rejects it with this status. */
-        .why = "it runs an older release; install this release on all nodes, then run kluis "
-               "cluster upgrade"};
+        .why = "it does not understand the request; check that it runs 0.19.2 or later"};
     Kluis__V1__Reply *reply = NULL;
     struct kl_pb_budget budget;
 

@@ -39,7 +39,7 @@ struct kl_peer_facts {
     uint64_t certificate_ends_ms;
     /* Digests of the node's cluster-wide settings, indexed by enum kl_setting. */
     uint32_t settings[KL_PEER_SETTINGS_MAX];
-    size_t settings_n; /* The number of digests; 0 for a release that does not send them. */
+    size_t settings_n; /* The number of digests. */
     bool empty;        /* Its data directory was created with --join and has no log entry yet. */
 };
 

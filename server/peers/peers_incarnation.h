@@ -23,7 +23,7 @@
  *       32   48n   node id (8), instance (8), counter (8), reserved (8), data directory uuid (16)
  *     4064    32   SHA-256 of the preceding bytes
  *
- * Older releases ignore the file and report the counter 0, which is always accepted.
+ * The counter 0 means unknown, and is always accepted.
  *
  * This module has no locks or threads; server/peers/peers_incarnation_writer.c provides them.
  */

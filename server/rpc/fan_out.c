@@ -27,7 +27,6 @@ struct step {
         struct step *step;
         struct kl_leader_ask ask;
         struct kl_buf response;
-        bool to_witness;
     } requests[KL_NODES_MAX];
 };
 
@@ -56,8 +55,7 @@ static void keep_answer(void *arg, enum kl_status status, struct kl_bytes respon
     struct kl_node_answer *answer = &r->step->fan_out->nodes[r - r->step->requests];
 
     (void)leader;
-    /* A witness of an earlier release insists on a token, so it cannot be reached in this way. */
-    if (status == KL_CLOSED || (status == KL_UNAUTHENTICATED && r->to_witness)) {
+    if (status == KL_CLOSED) {
         status = KL_UNAVAILABLE;
     }
     answer->status =
@@ -88,7 +86,6 @@ static enum kl_status send_to(struct request *r, uint64_t node_id, unsigned time
     if (info == NULL || (info->marks & KL_NODE_REMOVED) != 0) {
         return KL_UNAVAILABLE;
     }
-    r->to_witness = info->witness;
     if (route->permission != KL_PERMISSION_NODE) {
         if (info->witness &&
             (!needs_no_token(route) || !kl_call_holds(&w->call, route->permission, &root))) {

@@ -4,7 +4,7 @@
  * (server/raft/group/read_index.h). It then starts again from authentication, so the token, the
  * permissions, the firewall and the key are all checked after the wait. If this node cannot serve
  * the call for a reason of its own, the call is redirected or forwarded like any other.
- * The caller must allow this, because older libraries take the node that answers for the leader.
+ * The caller must allow this, because it may otherwise take the node that answers for the leader.
  *
  * The call goes to the leader instead in these cases:
  * - At once, if the follower is sealed or quarantined, lacks committed entries, or has throttle =

@@ -51,7 +51,7 @@ void sim_fitness_report(struct sim_node *n)
     }
     for (uint64_t id = 1; id <= SIM_NODES_MAX; id++) {
         if (id != n->id && sim_net_connected(w, n->id, id)) {
-            round.peers[round.peers_n++].node_id = id;
+            round.peers[round.peers_n++] = id;
         }
     }
     kl_fitness_report(n->fitness, &round);

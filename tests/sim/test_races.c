@@ -170,13 +170,15 @@ static void sabotage(const struct world *w, struct kl_buf *packed)
     Kluis__Log__Command *c = kluis__log__command__unpack(NULL, packed->len, packed->ptr);
 
     CHECK(c != NULL);
-    /* The guard would also refuse the purge of another deletion. */
-    if ((w->sabotage == DROP_GUARD || w->sabotage == PURGE_ANY_DELETION) && c->guard != NULL) {
+    if (w->sabotage == DROP_GUARD && c->guard != NULL) {
         protobuf_c_message_free_unpacked(&c->guard->base, NULL);
         c->guard = NULL;
     }
     if (w->sabotage == PURGE_ANY_DELETION && c->op_case == KLUIS__LOG__COMMAND__OP_OBJECT_PURGE) {
         c->object_purge->deleted_ms = 0;
+        if (c->guard != NULL) {
+            c->guard->object_id.len = 0;
+        }
     }
     if (w->sabotage == DROP_PROTECTION && c->op_case == KLUIS__LOG__COMMAND__OP_VAULT_UPDATE) {
         c->vault_update->enable_purge_protection = false;

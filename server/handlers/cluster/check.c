@@ -101,7 +101,7 @@ static void merge_answer(struct check *c, size_t i)
     const char *why = silent ? "the node does not answer" : kl_status_info(st)->text;
     const char *advice = silent ? kl_checks[KL_CHECK_HEALTH].advice : "Run the check again.";
 
-    if (st == KL_OK || st == KL_UNIMPLEMENTED) {
+    if (st == KL_OK) {
         why = "the node runs an earlier release";
         advice = "Upgrade the node.";
     } else if (st == KL_UNAUTHENTICATED || st == KL_FORBIDDEN) {

@@ -10,7 +10,6 @@
 #include "server/handlers/parts.h"
 
 #include "server/core/calendar.h"
-#include "server/core/level.h"
 #include "server/runtime/cluster_clock.h"
 
 #include <inttypes.h>
@@ -133,13 +132,8 @@ enum kl_status kl_plan_cluster_confirm_time(struct kl_call *call, struct kl_plan
     (void)snprintf(call->subject, sizeof call->subject, "clocks_ms %" PRIu64, req->clocks_ms);
     call->node->clock(call->node->ctx, &view);
     behind = kl_lag_between(view.time_ms, view.clocks_ms) > 0;
-    if (!view.adjustable && req->step && behind && !view.held) {
-        return kl_call_field(call, KL_QUORUM, "level",
-                             "a step after an earlier confirmation needs level 18: upgrade all "
-                             "nodes, and run kluis cluster upgrade");
-    }
     if (!view.adjustable) {
-        return confirm_here(call, req->step, req->step ? "step" : "kept", plan);
+        return KL_UNAVAILABLE; /* The node's clock has not seen the raise to the floor yet. */
     }
     /* While the cluster time is ahead, the time that an earlier step skipped has not passed. */
     if (!behind && (!req->step || kl_lag_between(view.time_ms, view.clocks_ms) < 0)) {
@@ -169,9 +163,8 @@ enum kl_status kl_plan_internal_step_time(struct kl_call *call, struct kl_plan *
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__ClockUpdate update = KLUIS__LOG__CLOCK_UPDATE__INIT;
     Kluis__Store__TimeStep step = KLUIS__STORE__TIME_STEP__INIT;
-    enum kl_status st = kl_call_needs_level(call, KL_LEVEL_18);
+    enum kl_status st = kl_command_add_copy(call, req->audit, &command);
 
-    st = st == KL_OK ? kl_command_add_copy(call, req->audit, &command) : st;
     if (st != KL_OK) {
         return st;
     }

@@ -143,22 +143,6 @@ static Kluis__V1__GroupStatus__Failover *failover_message(struct kl_call *call,
     return f;
 }
 
-/* Returns the feature level of a group's log, or 0 if the group has not applied its first entry
- * yet. */
-static uint32_t level_of(struct kl_group *group)
-{
-    uint32_t level = 0;
-    struct kl_read read;
-
-    if (kl_group_read_local(group, &read) == KL_OK) {
-        if (kl_core_level(&read.view, &level) != KL_OK) {
-            level = 0;
-        }
-        kl_group_read_local_end(group, &read);
-    }
-    return level;
-}
-
 /* `archivers` is NULL if they could not be read. */
 static void add_group(struct kl_call *call, struct kl_group *group,
                       const struct kl_archivers *archivers, Kluis__V1__ClusterStatusResponse *r)
@@ -180,7 +164,7 @@ static void add_group(struct kl_call *call, struct kl_group *group,
     g->led_since_ms = from.led_since_ms;
     g->led_gap_ms = from.led_gap_ms;
     g->leader_changes = from.leader_changes;
-    g->level = level_of(group);
+    g->level = kl_group_level(group);
     if (g->level != 0 && (r->level == 0 || g->level < r->level)) {
         r->level = g->level;
     }

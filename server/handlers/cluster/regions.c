@@ -503,8 +503,6 @@ enum kl_status kl_plan_region_change(struct kl_call *call, struct kl_plan *plan)
         return st;
     }
     st = check_fields(call, req, action_of(req));
-    st = st != KL_OK ? st
-                     : kl_call_needs_level(call, declares_loss(req) ? KL_LEVEL_16 : KL_LEVEL_14);
     if (st == KL_OK && declares_loss(req) && (!req->dry_run || req->proof[0] != 0)) {
         st = kl_call_check_proof(call, req->proof);
     }

@@ -6,7 +6,7 @@
 #include "server/crypto/private.h"
 #include "server/handlers/parts.h"
 
-/* Earlier releases left no mark of a recovery, so every cluster is searched. Without a mark, the
+/* A store that an old release recovered has no mark of that, so every cluster is searched. Without a mark, the
  * search gets only this time, and a silent group does not prevent the reseal. */
 enum { UNMARKED_SEARCH_US = 3000000 };
 enum { CLOCK_MARGIN_MS = 1000 }; /* Another node's cluster time may be this far behind. */
@@ -46,7 +46,7 @@ static bool needs_seal(const struct kl_node_info *info)
     return !info->witness && (info->marks & KL_NODE_REMOVED) == 0;
 }
 
-/* A reseal must stay possible after a leak, so a minority may be down or run an earlier release. */
+/* A reseal must stay possible after a leak, so a minority may be down. */
 static bool may_be_absent(const struct kl_node_view *node, size_t absent)
 {
     size_t n = 0;
@@ -72,16 +72,13 @@ static enum kl_status node_tried(struct kl_call *call, enum kl_status status,
     if (st == KL_OK && r->failure[0] == '\0') {
         return next_check(call, plan);
     }
-    if ((st == KL_UNAVAILABLE || st == KL_UNIMPLEMENTED) &&
-        may_be_absent(call->node, ++c->absent)) {
+    if (st == KL_UNAVAILABLE && may_be_absent(call->node, ++c->absent)) {
         return next_check(call, plan);
     }
     (void)snprintf(why, sizeof why, "the seal is unchanged, because %s %s the new one: %s",
                    call->node->nodes[c->next_node - 1].name,
                    st == KL_OK ? "cannot obtain" : "has not confirmed",
-                   st == KL_OK              ? r->failure
-                   : st == KL_UNIMPLEMENTED ? "it runs an earlier release; upgrade it first"
-                                            : "it does not answer; start it, or remove it");
+                   st == KL_OK ? r->failure : "it does not answer; start it, or remove it");
     return kl_call_field(call, st == KL_OK ? KL_INVALID_ARGUMENT : KL_QUORUM, "provider", why);
 }
 

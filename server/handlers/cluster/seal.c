@@ -5,7 +5,6 @@
 #include "server/handlers/items.h"
 
 #include "server/auth/operator.h"
-#include "server/core/level.h"
 #include "server/crypto/backup/recovery.h"
 #include "server/crypto/keyring/change.h"
 #include "server/crypto/memory.h"
@@ -214,7 +213,7 @@ static void describe_reseal(const Kluis__Store__KeyringRecord *record, Kluis__V1
 
     r->earlier_seal = kl_keyring_went_back(record);
     r->backups_refused = kl_keyring_backup_key_is_exposed(record);
-    /* Below feature level 12, only the times show that the key was kept. */
+    /* In a keyring from below feature level 12, only the times show that the key was kept. */
     r->backup_key_replaced =
         !r->backups_refused && older != 0 && record->seal != NULL &&
         record->older_geography_roots[older - 1]->replaced_ms >= record->seal->since_ms;
@@ -276,7 +275,7 @@ static enum kl_status change(struct kl_call *call, edit_fn edit, struct kl_plan 
     Kluis__Log__KeyringChange op = KLUIS__LOG__KEYRING_CHANGE__INIT;
     struct kl_buf stored = KL_BUF(KL_RECORD_MAX);
     struct kl_seal *seal = NULL;
-    enum kl_status st = view == NULL ? KL_SEALED : kl_call_needs_level(call, KL_LEVEL_10);
+    enum kl_status st = view == NULL ? KL_SEALED : KL_OK;
 
     st = st != KL_OK ? st : own ? KL_NOT_FOUND : kl_result_stored(call, &stored);
     if (st != KL_NOT_FOUND) {
@@ -421,20 +420,14 @@ static enum kl_status next_seal(struct kl_call *call, struct kl_share *shares,
     return seal_of_hsm(call, req->label, &to->seal);
 }
 
-/* From feature level 12 on, records the replaced seal in the keyring and adds a value key under the
- * new seal. */
+/* Records the replaced seal in the keyring, and adds a value key under the new seal. */
 static enum kl_status leave_behind(struct kl_call *call, Kluis__Store__KeyringRecord *record,
                                    const struct kl_seal *replaced, struct kl_seal *next)
 {
     const size_t n = strlen(call->note);
-    uint32_t level = KL_LEVEL_1;
-    enum kl_status st = kl_call_level(call, &level);
+    enum kl_status st = kl_keyring_note_earlier(record, replaced);
     bool back;
 
-    if (st != KL_OK || level < KL_LEVEL_12) {
-        return st;
-    }
-    st = kl_keyring_note_earlier(record, replaced);
     st = st == KL_OK ? kl_keyring_add_value_key(record, next, call->entropy) : st;
     back = kl_keyring_went_back(record);
     call->alarming = back || st == KL_EXHAUSTED;
@@ -455,7 +448,6 @@ static enum kl_status replace_backup_key(struct kl_call *call, Kluis__Store__Key
 {
     const size_t n = strlen(call->note);
     char why[KL_SEAL_WHY_LEN];
-    uint32_t level = KL_LEVEL_1;
     enum kl_status st = add_backup_key(call, record, next, why);
 
     (void)snprintf(call->note + n, sizeof call->note - n, " backup_key=%s",
@@ -464,8 +456,7 @@ static enum kl_status replace_backup_key(struct kl_call *call, Kluis__Store__Key
         return st;
     }
     call->alarming = true;
-    st = kl_call_level(call, &level);
-    return st == KL_OK && level >= KL_LEVEL_12 ? kl_keyring_note_exposed(record) : st;
+    return kl_keyring_note_exposed(record);
 }
 
 static enum kl_status reseal(struct kl_call *call, Kluis__Store__KeyringRecord *record,

@@ -3,7 +3,7 @@
  * knows. later_recovery.h describes how running nodes use them.
  *
  * The structs consist of bytes, so they are also the layout on the disk and between nodes. Integers
- * are big-endian. The file DIR/recoveries is replaced atomically, and older releases ignore it:
+ * are big-endian. The file DIR/recoveries is replaced atomically:
  *
  *   size    content
  *      8    "kluisrc1"

@@ -81,7 +81,7 @@ enum kl_status kl_node_check_regions(const struct kl_config *c, char *err, size_
             (void)snprintf(err, err_len,
                            "region %s was added to the configuration, but a file cannot add a "
                            "region with vaults to an existing cluster: remove [region %s] and its "
-                           "nodes, then run kluis cluster upgrade and kluis region add (if the "
+                           "nodes, then run kluis region add (if the "
                            "cluster was created with this region, delete %s/%s instead)",
                            name, name, c->data_dir, note_name);
             return KL_INVALID_ARGUMENT;

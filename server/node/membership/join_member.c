@@ -255,8 +255,7 @@ enum kl_status kl_join_introduce(void *ctx, uint64_t node_id, struct kl_buf *out
     if (st == KL_NOT_FOUND) {
         /* A new cluster stores its topology a moment after all its nodes have started. */
         (void)snprintf(why, why_len,
-                       "the cluster does not store its regions yet; start all its nodes and run "
-                       "kluis cluster upgrade");
+                       "the cluster does not store its regions yet; start all its nodes");
         return KL_UNAVAILABLE;
     }
     if (st == KL_UNAVAILABLE) {
@@ -356,9 +355,8 @@ void kl_join_hear_removal(struct kl_node *node, uint64_t from_node)
     }
 }
 
-/* Finds the next numeric address to ask, if any. Earlier releases log each request as a rejected
- * connection. Until the topology is stored, the known nodes are therefore asked only after an
- * unknown node has tried to connect. */
+/* Finds the next numeric address to ask, if any. Until the topology is stored, the known nodes are
+ * asked only after an unknown node has tried to connect. */
 static bool next_address(struct kl_node *node, struct kl_join *j, char out[KL_RESOLVED_TEXT_SIZE])
 {
     const struct kl_config *c = &node->config;

@@ -2,7 +2,6 @@
 #include "server/node/tasks/watchdog.h"
 
 #include "common/alloc.h"
-#include "server/core/level.h"
 #include "server/gateway/gate.h"
 #include "server/node/membership/membership.h"
 #include "server/peers/peers.h"
@@ -42,8 +41,7 @@ static void report(struct kl_watchdog *w)
         const uint64_t id = env->view->nodes[i].node_id;
 
         if (id != env->view->node_id && kl_peers_connected(w->o.peers, id)) {
-            round->peers[round->peers_n].node_id = id;
-            round->peers[round->peers_n++].older = env->handshake_level(env->ctx, i) < KL_LEVEL_16;
+            round->peers[round->peers_n++] = id;
         }
     }
     kl_member_address(env->view->node_id, atomic_load(w->o.generation), w->address);
@@ -56,8 +54,8 @@ static void report(struct kl_watchdog *w)
 static void release_callers(struct kl_watchdog *w, bool hung)
 {
     for (size_t i = 0; i < w->round.peers_n; i++) {
-        if (kl_fitness_disk(w->o.fitness, w->round.peers[i].node_id) == KL_DISK_HUNG) {
-            kl_peers_abandon_calls(w->o.peers, w->round.peers[i].node_id);
+        if (kl_fitness_disk(w->o.fitness, w->round.peers[i]) == KL_DISK_HUNG) {
+            kl_peers_abandon_calls(w->o.peers, w->round.peers[i]);
         }
     }
     kl_dispatch_set_disk_hung(w->o.dispatch, hung);

@@ -26,7 +26,6 @@ enum {
 struct report {
     uint64_t node_id; /* 0 marks an unused entry */
     uint64_t heard_us;
-    bool older;    /* The node sends no reports, and heard_us is when it was last connected. */
     bool hears_us; /* The node had a valid report of this node. */
     bool has_view, view_is_unreliable;
     bool stalled_recently;
@@ -185,7 +184,7 @@ static enum kl_fit fit_of(const struct kl_fitness *f, const struct report *r, bo
     if (r->disk != KL_DISK_WORKS) {
         return KL_FIT_STALLED;
     }
-    return needs_view && !r->older && !r->has_view ? KL_FIT_NO_VIEW : KL_FIT;
+    return needs_view && !r->has_view ? KL_FIT_NO_VIEW : KL_FIT;
 }
 
 static bool reaches_majority(const struct kl_fitness *f, const struct report *r,
@@ -196,7 +195,7 @@ static bool reaches_majority(const struct kl_fitness *f, const struct report *r,
     for (size_t i = 0; i < n; i++) {
         reached += reaches(f, r, voters[i], now_us);
     }
-    return r->older || reached > n / 2;
+    return reached > n / 2;
 }
 
 /* Returns true if a peer's disk is no better than this node's stalled one. Disks that are all very
@@ -244,7 +243,7 @@ static struct kl_voter_links links_of(const struct kl_fitness *f, const struct r
     unsigned reliable = 0;
     unsigned voting = 0;
 
-    if (r == NULL || r->older) {
+    if (r == NULL) {
         return KL_VOTER_LINKS_UNKNOWN;
     }
     for (size_t i = 0; i < n; i++) {
@@ -450,8 +449,7 @@ static void examine_links(struct kl_fitness *f, uint64_t now_us, bool probes[KL_
         if (suspended && r->link.state == KL_LINK_RELIABLE) {
             r->link.echoed_us = now_us;
         }
-        probes[i] =
-            r->node_id != 0 && !r->older && kl_link_trust_step(&r->link, now_us, f->late_us);
+        probes[i] = r->node_id != 0 && kl_link_trust_step(&r->link, now_us, f->late_us);
         if (r->link.state != KL_LINK_RELIABLE) {
             f->own.unreliable[f->own.unreliable_n++] = r->node_id;
         }
@@ -484,16 +482,13 @@ static void send_reports(const struct kl_fitness_round *round, Kluis__Peer__Fitn
     uint8_t packed[REPORT_MAX];
 
     for (size_t i = 0; i < round->peers_n; i++) {
-        if (!round->peers[i].older) {
-            m->hears_receiver = receivers[i].heard;
-            m->echo = receivers[i].echo;
-            m->probe_echo = receivers[i].probe_echo;
-            round->send(round->ctx, round->peers[i].node_id, KL_LANE_CONTROL,
-                        kl_bytes_of(packed, kluis__peer__fitness__pack(m, packed)));
-        }
-        /* A release that sends no timestamps does not answer probes either. */
-        if (receivers[i].probed && receivers[i].echo != 0) {
-            send_probe(round, round->peers[i].node_id);
+        m->hears_receiver = receivers[i].heard;
+        m->echo = receivers[i].echo;
+        m->probe_echo = receivers[i].probe_echo;
+        round->send(round->ctx, round->peers[i], KL_LANE_CONTROL,
+                    kl_bytes_of(packed, kluis__peer__fitness__pack(m, packed)));
+        if (receivers[i].probed) {
+            send_probe(round, round->peers[i]);
         }
     }
 }
@@ -528,15 +523,9 @@ void kl_fitness_report(struct kl_fitness *f, const struct kl_fitness_round *roun
     f->own.disk = disk;
     f->own.lacks_votes = m.lacks_votes != 0;
     for (size_t i = 0; i < round->peers_n; i++) {
-        const uint64_t id = round->peers[i].node_id;
-        const struct report *r;
+        const uint64_t id = round->peers[i];
+        const struct report *r = find(f, id);
 
-        if (round->peers[i].older) {
-            store(f,
-                  &(struct report){
-                      .node_id = id, .heard_us = round->now_us, .older = true, .hears_us = true});
-        }
-        r = find(f, id);
         if (r != NULL) {
             receivers[i] = (struct receiver){is_valid(f, r, round->now_us), probes[r - f->peers],
                                              r->sent_us, r->probe_us};
@@ -552,13 +541,10 @@ void kl_fitness_report(struct kl_fitness *f, const struct kl_fitness_round *roun
     send_reports(round, &m, receivers);
 }
 
-/* Returns the timestamp of this node that a report echoes, or 0. For a release that echoes none,
- * only the gaps between its reports count. An echo from the future belongs to an earlier boot. */
-static uint64_t echo_of(const Kluis__Peer__Fitness *m, uint64_t echo, uint64_t now_us)
+/* Returns the timestamp of this node that a report echoes, or 0. An echo from the future belongs to
+ * an earlier boot. */
+static uint64_t echo_of(uint64_t echo, uint64_t now_us)
 {
-    if (m->sent_us == 0) {
-        return m->hears_receiver ? now_us : 0;
-    }
     return echo <= now_us ? echo : 0;
 }
 
@@ -586,8 +572,8 @@ void kl_fitness_receive(struct kl_fitness *f, uint64_t from_node, struct kl_byte
         note_probe(f, from_node, m->sent_us);
     } else if (m != NULL && m->n_reaches + m->n_also_connected <= KL_NODES_MAX &&
                m->n_unreliable <= KL_NODES_MAX && from_node != f->own.node_id) {
-        report.link.echoed_us = echo_of(m, m->echo, now_us);
-        report.link.probe_echoed_us = echo_of(m, m->probe_echo, now_us);
+        report.link.echoed_us = echo_of(m->echo, now_us);
+        report.link.probe_echoed_us = echo_of(m->probe_echo, now_us);
         report.sent_us = m->sent_us;
         report.started_us = m->started_us;
         report.view_is_unreliable = m->view_is_unreliable != 0;

@@ -58,12 +58,8 @@ struct kl_fitness_round {
     uint64_t now_us;                        /* monotonic */
     struct kl_group *groups[KL_GROUPS_MAX]; /* this node's open replicas, in any order */
     size_t groups_n;
-    const char *address; /* the member address of this node's data directory */
-    struct {
-        uint64_t node_id;
-        /* The peer runs a release that sends no reports. It counts as fit while it is connected. */
-        bool older;
-    } peers[KL_NODES_MAX]; /* the connected peers */
+    const char *address;          /* the member address of this node's data directory */
+    uint64_t peers[KL_NODES_MAX]; /* the connected peers */
     size_t peers_n;
     /* Sends a packed kluis.peer.Fitness. It may drop the message, and must not block. */
     void (*send)(void *ctx, uint64_t to_node, enum kl_lane lane, struct kl_bytes report);

@@ -395,7 +395,7 @@ static void receive_result(struct kl_group *g, uint64_t from, struct raft_messag
     struct kl_ack *ack;
 
     if (!rejected && term == g->lead_term && extra->sent_us == 0) {
-        /* bug N23 on an older release: the follower has not heard from this leader in this term */
+        /* the follower has not heard from this leader in this term (libraft bug N23) */
         return;
     }
     if (rejected && kl_group_workarounds(g, KL_WORKAROUND_STAGED) &&
@@ -417,7 +417,8 @@ static void receive_result(struct kl_group *g, uint64_t from, struct raft_messag
     ack->stamp = extra->stamp;
     ack->stamped_us = now;
     ack->capacity = capacity;
-    kl_group_room_heard(g, ack, extra);
+    ack->applied = extra->applied;
+    ack->room = extra->room;
     ack->wants_entry = extra->wants_entry;
     ack->withholds = extra->withholds;
     ack->reaches_fit = extra->reaches_fit;

@@ -75,7 +75,6 @@ struct kl_ack {
     bool reaches_fit, reaches_reliable; /* reported by the node; see placement.c */
     unsigned sync_ms;                   /* how long a sync takes, as the node last reported */
     enum kl_room room;                  /* store space that the node last reported */
-    uint64_t kept_up_us;   /* time of its last reply that showed it applying committed entries */
     uint64_t archivers_us; /* earliest time to send it the archivers' positions again */
 };
 
@@ -240,7 +239,7 @@ struct kl_read_index {
     uint64_t leader;           /* the node that the waiting reads depend on */
     uint64_t committed;        /* highest commit index that a leader has sent */
     uint64_t visible;          /* highest index that a leader is known to have applied */
-    bool offered;              /* the leader's release answers these requests */
+    bool offered;              /* the leader has applied an entry */
     uint64_t retry_us;         /* no reads are accepted before this time, after a timeout */
     _Atomic uint64_t until_us; /* reads are accepted until this time */
     _Atomic bool ahead;        /* the store may have entries beyond `visible` */
@@ -508,13 +507,8 @@ void kl_group_room_changed(struct kl_group *g);
 /* Returns st, but converts KL_IO to KL_NO_SPACE if the disk is full. A store that lacked the space
  * to reopen after a failed write fails every read until there is space. */
 enum kl_status kl_group_read_status(struct kl_group *g, enum kl_status st);
-/* Notes what a follower's answer says about its store. ack->heard_us is already set. */
-void kl_group_room_heard(struct kl_group *g, struct kl_ack *ack,
-                         const struct kl_message_extra *extra);
-/* Returns the state of a follower's store; never KL_ROOM_UNKNOWN. */
-enum kl_room kl_group_room_of(struct kl_group *g, const struct kl_ack *ack);
 /* Returns true if a follower's store or log is known to lack space. */
-bool kl_group_is_full(struct kl_group *g, const struct kl_ack *ack);
+bool kl_group_is_full(const struct kl_ack *ack);
 /* Returns true while ordinary writes are refused. */
 bool kl_group_lacks_space(const struct kl_group *g);
 /* Returns true if this full leader is about to hand over, so that proposals should wait. */

@@ -144,8 +144,8 @@ unsigned kl_group_rank(struct kl_group *g, const struct kl_ack *ack)
 {
     const unsigned distance = kl_placement_distance(g, ack->node);
 
-    return distance >= KL_DISTANCE_DRAINED || kl_group_is_full(g, ack) ? distance + RANK_FULL
-                                                                       : distance;
+    return distance >= KL_DISTANCE_DRAINED || kl_group_is_full(ack) ? distance + RANK_FULL
+                                                                    : distance;
 }
 
 uint64_t kl_group_successor(struct kl_group *g)
@@ -172,7 +172,7 @@ uint64_t kl_group_successor(struct kl_group *g)
             continue;
         }
         rank = kl_group_rank(g, ack);
-        if (kl_group_room_of(g, ack) == KL_ROOM_NONE) {
+        if (ack->room == KL_ROOM_NONE) {
             rank += 2 * RANK_NOT_AT_ONCE; /* this node could not serve until it has disk space */
         } else if (kl_group_lag_ms(g, match) > g->options.election_timeout_ms / 2 ||
                    ack->withholds || !kl_placement_is_fit(g, s->id)) {
@@ -250,7 +250,7 @@ static bool is_too_full(struct kl_group *g, uint64_t node)
     const bool serves = (g->ready || g->backlog == NULL) && !kl_group_withholds(g) &&
                         kl_placement_distance(g, g->raft.id) < KL_DISTANCE_DRAINED;
 
-    return serves && ack != NULL && kl_group_room_of(g, ack) != KL_ROOM_FREE;
+    return serves && ack != NULL && ack->room > KL_ROOM_FREE;
 }
 
 static void transfer_begin(struct kl_group *g, struct kl_steer *s)

@@ -370,7 +370,7 @@ static bool is_ready(struct kl_group *g, uint64_t node, const struct search *s)
     return ack != NULL && !ack->withholds && ack->heard_us != 0 &&
            s->now - ack->heard_us <= kl_group_timeout_us(g) / 2 &&
            ack->heard_us - ack->sent_us <= limit_ms * UINT64_C(1000) &&
-           (s->urgent ? kl_group_room_of(g, ack) != KL_ROOM_NONE : !kl_group_is_full(g, ack)) &&
+           (s->urgent ? ack->room != KL_ROOM_NONE : !kl_group_is_full(ack)) &&
            raft_match_index(&g->raft, node, &match) == 0 &&
            (match == raft_last_index(&g->raft) ||
             kl_group_lag_ms(g, match) <= limit_ms + (s->urgent ? kl_io_wrapper_sync_allowance_ms(
@@ -412,7 +412,7 @@ static bool awaits_fit_voter(struct kl_group *g, uint64_t now)
         const struct kl_ack *ack =
             would_stay_leader(g, p->voters[i]) ? kl_group_ack(g, p->voters[i]) : NULL;
 
-        if (ack != NULL && (ack->heard_us == 0 || kl_group_room_of(g, ack) != KL_ROOM_NONE) &&
+        if (ack != NULL && (ack->heard_us == 0 || ack->room != KL_ROOM_NONE) &&
             now - (ack->heard_us == 0 ? g->lead_us : ack->heard_us) <=
                 AWAIT_ELECTIONS * kl_group_timeout_us(g)) {
             return true;
@@ -435,7 +435,7 @@ static bool detour_is_futile(struct kl_group *g)
         if (fitness_of(g, p->voters[i]) == KL_FIT_CUT_OFF) {
             return false;
         }
-        full = full || (ack != NULL && kl_group_room_of(g, ack) == KL_ROOM_NONE);
+        full = full || (ack != NULL && ack->room == KL_ROOM_NONE);
     }
     return full;
 }

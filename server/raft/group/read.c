@@ -127,10 +127,8 @@ uint64_t kl_group_majority_us(struct kl_group *g)
     return n == 0 ? 0 : times[n / 2]; /* the latest time that a majority has reached */
 }
 
-/* Returns the shortest election timeout of all nodes that may vote, including standbys. Two kinds
- * of node are assumed to use this node's timeout: one never heard from, on whose promise no lease
- * can depend, and one of the first release, which announces no timeout and made the same
- * assumption. */
+/* Returns the shortest election timeout of all nodes that may vote, including standbys. A node
+ * never heard from is assumed to use this node's timeout, because no lease can depend on its promise. */
 static uint64_t shortest_timeout_us(const struct kl_group *g)
 {
     const struct raft_configuration *conf = &g->raft.configuration;

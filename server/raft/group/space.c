@@ -121,37 +121,10 @@ static uint64_t last_command(const struct kl_group *g)
     return g->backlog != NULL ? g->space.backlog_last : atomic_load(&g->applied);
 }
 
-void kl_group_room_heard(struct kl_group *g, struct kl_ack *ack,
-                         const struct kl_message_extra *extra)
-{
-    if (extra->applied != ack->applied || extra->applied >= last_command(g) ||
-        extra->applied == 0) {
-        ack->kept_up_us = ack->heard_us;
-    }
-    ack->applied = extra->applied;
-    ack->room = extra->room;
-}
-
-enum kl_room kl_group_room_of(struct kl_group *g, const struct kl_ack *ack)
-{
-    raft_index match = 0;
-
-    if (ack->room != KL_ROOM_UNKNOWN) {
-        return ack->room;
-    }
-    /* An older release does not report a full store, but it stores entries without applying
-     * them. */
-    return ack->heard_us - ack->kept_up_us > kl_group_timeout_us(g) / 2 &&
-                   raft_match_index(&g->raft, ack->node, &match) == 0 && match > ack->applied &&
-                   kl_group_lag_ms(g, match) <= g->options.election_timeout_ms
-               ? KL_ROOM_NONE
-               : KL_ROOM_FREE;
-}
-
-bool kl_group_is_full(struct kl_group *g, const struct kl_ack *ack)
+bool kl_group_is_full(const struct kl_ack *ack)
 {
     return ack->heard_us != 0 &&
-           (ack->capacity < KL_LOG_CAPACITY_MIN_KB || kl_group_room_of(g, ack) != KL_ROOM_FREE);
+           (ack->capacity < KL_LOG_CAPACITY_MIN_KB || ack->room > KL_ROOM_FREE);
 }
 
 static bool log_is_short(const struct kl_ack *ack)
@@ -239,9 +212,9 @@ static const struct kl_ack *relief(struct kl_group *g)
         return NULL;
     }
     if (!g->ready && g->backlog != NULL) { /* this leader cannot serve reads */
-        return kl_group_room_of(g, ack) == KL_ROOM_NONE ? NULL : ack;
+        return ack->room == KL_ROOM_NONE ? NULL : ack;
     }
-    return g->space.majority_full || kl_group_is_full(g, ack) ? NULL : ack;
+    return g->space.majority_full || kl_group_is_full(ack) ? NULL : ack;
 }
 
 /*
@@ -265,10 +238,9 @@ static void hand_over_check(struct kl_group *g, uint64_t now)
     }
     ack = relief(g);
     /* A node notices that its store is full only when it writes. So the successor must have applied
-     * the entries that this node failed on. Releases that do not say what they applied send 0. */
+     * the entries that this node failed on. */
     if (ack != NULL && ack->sent_us > s->full_since_us + notice_us(g) &&
-        (!g->no_space_store || ack->applied == 0 || ack->applied >= last_command(g)) &&
-        kl_group_may_yield(g)) {
+        (!g->no_space_store || ack->applied >= last_command(g)) && kl_group_may_yield(g)) {
         kl_log(KL_LOG_INFO, "raft", "handing leadership over group=%u to=%llu why=\"%s\"",
                (unsigned)g->options.id, (unsigned long long)ack->node, "this node's disk is full");
         kl_group_yield(g, ack->node, NULL);

@@ -216,7 +216,7 @@ static enum kl_status decode_append_result(const Kluis__Peer__AppendEntriesResul
                                            struct raft_message *out)
 {
     if (!term_ok(in->term) || !index_ok(in->rejected) || !index_ok(in->last_log_index) ||
-        in->features > UINT16_MAX || in->capacity > UINT16_MAX || in->log_capacity > UINT16_MAX) {
+        in->features > UINT16_MAX || in->log_capacity > UINT16_MAX) {
         return KL_PROTOCOL;
     }
     out->append_entries_result = (struct raft_append_entries_result){
@@ -225,7 +225,7 @@ static enum kl_status decode_append_result(const Kluis__Peer__AppendEntriesResul
         .rejected = in->rejected,
         .last_log_index = in->last_log_index,
         .features = (unsigned short)in->features,
-        .capacity = (unsigned short)(in->room == KL_ROOM_UNKNOWN ? in->capacity : in->log_capacity),
+        .capacity = (unsigned short)in->log_capacity,
     };
     return KL_OK;
 }
@@ -535,9 +535,7 @@ enum kl_status kl_message_encode(const struct raft_message *in,
         result.last_log_index = in->append_entries_result.last_log_index;
         result.features = in->append_entries_result.features;
         result.room = extra->room;
-        result.log_capacity =
-            extra->room == KL_ROOM_UNKNOWN ? 0 : in->append_entries_result.capacity;
-        result.capacity = extra->room > KL_ROOM_FREE ? 0 : in->append_entries_result.capacity;
+        result.log_capacity = in->append_entries_result.capacity;
         result.sent_us = extra->sent_us;
         result.stamp = extra->stamp;
         result.log_end = extra->log_end;

@@ -20,7 +20,7 @@ extern const char kl_message_address[];
 
 /* Disk space of a node's store. The numbers are sent to peers. */
 enum kl_room {
-    KL_ROOM_UNKNOWN = 0, /* an older release does not report it */
+    KL_ROOM_UNKNOWN = 0, /* the node has not replied yet */
     KL_ROOM_FREE = 1,
     KL_ROOM_RESERVE = 2, /* the disk is full; committed entries are still applied */
     KL_ROOM_NONE = 3,    /* committed entries wait for space */

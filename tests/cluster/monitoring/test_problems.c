@@ -316,7 +316,7 @@ static void restart_two(struct cluster *c)
 
 /* Until the cluster stores its topology, an added region is refused by --check, by a reload and at
  * the start. Earlier releases accepted it; the name of a vault that was then to be created there
- * becomes free once it is taken out. n3 never runs, so the cluster is not upgraded. */
+ * becomes free once it is taken out. n3 never runs, so the topology is not stored. */
 TEST(problems, added_region)
 {
     static const char refusal[] = "region north was added to the configuration";

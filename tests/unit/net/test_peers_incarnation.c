@@ -84,7 +84,7 @@ TEST(incarnations, may_it_come_in)
     CHECK(!kl_incarnation_is_stale(&known, here, 10, 7)); /* the same process comes back */
     CHECK(!kl_incarnation_is_stale(&known, elsewhere, 11,
                                    2)); /* another directory is checked elsewhere */
-    CHECK(!kl_incarnation_is_stale(&known, here, 11, 0)); /* a release without the counter */
+    CHECK(!kl_incarnation_is_stale(&known, here, 11, 0)); /* the counter is unknown */
 }
 
 TEST(incarnations, remembers_the_newest)

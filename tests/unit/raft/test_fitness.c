@@ -36,7 +36,7 @@ static void bench_init(struct bench *b)
 {
     *b = (struct bench){.round = {.now_us = 1000000, .send = note_report, .ctx = b}};
     for (uint64_t id = 2; id <= VOTERS; id++) {
-        b->round.peers[b->round.peers_n++].node_id = id;
+        b->round.peers[b->round.peers_n++] = id;
     }
     CHECK_EQ(kl_fitness_new(1, TIMEOUT_MS, 10000000, &b->fitness), KL_OK);
 }
@@ -157,23 +157,6 @@ TEST(fitness, view)
     hear(&b, 5, "1234", true, KL_DISK_WORKS);
     check_voters(&b, VAULTS, "VVCCF");
     check_voters(&b, 0, "FFCCF");
-    kl_fitness_free(b.fitness);
-}
-
-/* A node of an older release is fit and counts towards a majority, but is sent no reports. */
-TEST(fitness, older_release)
-{
-    struct bench b;
-
-    bench_init(&b);
-    b.round.peers[0].older = b.round.peers[1].older = true;
-    hear(&b, 5, "1", true, KL_DISK_WORKS);
-    run_round(&b, PERIOD_US);
-    check_voters(&b, VAULTS, "VFFCC");
-    CHECK_EQ(b.sent_to, 1u << 4 | 1u << 5);
-    b.round.peers_n = 1;
-    run_round(&b, TIMEOUT_MS * UINT64_C(1000) + 1);
-    check_voters(&b, VAULTS, "CFCCC");
     kl_fitness_free(b.fitness);
 }
 
@@ -331,14 +314,11 @@ static unsigned wire_run(struct wire *w, unsigned rounds)
         struct kl_voter_links links[2];
 
         for (size_t end = 0; end < 2; end++) {
-            const struct kl_fitness_round round = {.now_us = wire_us(w),
-                                                   .peers = {{.node_id = 2 - end}},
-                                                   .peers_n = 1,
-                                                   .send = carry,
-                                                   .ctx = w};
+            const struct kl_fitness_round round = {
+                .now_us = wire_us(w), .peers = {2 - end}, .peers_n = 1, .send = carry, .ctx = w};
 
             kl_fitness_report(w->ends[end], &round);
-            kl_fitness_links(w->ends[end], &round.peers[0].node_id, 1, wire_us(w), &links[end]);
+            kl_fitness_links(w->ends[end], &round.peers[0], 1, wire_us(w), &links[end]);
         }
         if (due->len != 0) {
             kl_fitness_receive(w->ends[1], 1, kl_buf_bytes(due), wire_us(w));

@@ -79,31 +79,6 @@ static enum kl_status pin(struct lab *lab, unsigned node, bool release)
     return outcome(lab, lab_propose(lab, node, &command));
 }
 
-/* Removes from every answer what releases up to level 10 do not send. */
-static bool as_older_release(struct lab *lab, unsigned from, unsigned to, enum kl_lane lane,
-                             struct kl_buf *message)
-{
-    Kluis__Peer__Message *m = NULL;
-
-    (void)lab;
-    (void)from;
-    (void)to;
-    (void)lane;
-    CHECK_OK(kl_message_unpack(kl_buf_bytes(message), &m));
-    if (m->body_case == KLUIS__PEER__MESSAGE__BODY_APPEND_ENTRIES_RESULT) {
-        Kluis__Peer__AppendEntriesResult *r = m->append_entries_result;
-
-        /* An older leader reads only this field, and must not hand over to a full node. */
-        CHECK(r->room == KL_ROOM_FREE || r->capacity == 0);
-        r->capacity = r->log_capacity;
-        r->room = r->log_capacity = 0;
-        kl_buf_clear(message);
-        CHECK_OK(kl_message_pack(m, message));
-    }
-    kl_message_unpacked_free(m);
-    return true;
-}
-
 static void check_all_stores_refuse(struct lab *lab)
 {
     const uint64_t before = term(lab);
@@ -128,29 +103,6 @@ static void check_all_stores_refuse(struct lab *lab)
 TEST(space, all_stores_refuse)
 {
     check_all_stores_refuse(started(3));
-}
-
-/* The same holds with followers that do not report their stores. */
-TEST(space, all_stores_refuse_with_older_followers)
-{
-    struct lab *lab = started(3);
-
-    lab->filter = as_older_release;
-    check_all_stores_refuse(lab);
-}
-
-/* A full leader still hands over to an older follower that applies entries. */
-TEST(space, older_follower_with_space_takes_over)
-{
-    struct lab *lab = started(3);
-    struct lab_call *stuck;
-
-    lab->filter = as_older_release;
-    lab->nodes[1].full = lab->nodes[2].full = true;
-    stuck = lab_vault(lab, 1, 10, 100);
-    check_stays(lab, 3);
-    (void)outcome(lab, stuck);
-    lab_free(lab);
 }
 
 static enum kl_status move_step(struct lab *lab, Kluis__Log__MoveStep__Action action)

@@ -1,6 +1,5 @@
 /* Tests the Regions service and Vaults/ListSkip through the dispatcher. The rules of topology
  * changes are tested in tests/unit/core/test_topology.c. */
-#include "server/core/level.h"
 #include "server/topology/record.h"
 #include "tests/unit/rpc/fixtures/fixture.h"
 
@@ -38,9 +37,6 @@ static void adopt(struct fix *f)
     };
     static struct kl_topology_command put;
 
-    for (size_t group = 0; group < FIX_GROUPS; group++) {
-        fix_raise(f, group, KL_LEVEL_14);
-    }
     add_node(f, 1, "one", "north");
     add_node(f, 2, "two", "south");
     kl_topology_command_init(&put, &t);
@@ -66,14 +62,12 @@ static const Kluis__V1__RegionListResponse *list(struct fix *f, struct answer *a
     return (const void *)a->response;
 }
 
-TEST(regions, a_change_needs_the_level_and_a_stored_topology)
+TEST(regions, a_change_needs_a_stored_topology)
 {
     struct fix *f = fix_new(2);
     Kluis__V1__RegionChangeRequest req = change("add", "east");
 
     req.dry_run = true;
-    check_call(f, CHANGE, &req.base, KL_QUORUM, "level", "needs level 14");
-    fix_raise(f, 0, KL_LEVEL_14);
     check_call(f, CHANGE, &req.base, KL_UNAVAILABLE, "name", "has not stored its regions");
     fix_free(f);
 }

@@ -4,7 +4,6 @@
 #include "common/alloc.h"
 #include "server/core/backups.h"
 #include "server/core/core.h"
-#include "server/core/level.h"
 
 #include <stdio.h>
 
@@ -115,12 +114,9 @@ static bool visit(void *arg, const Kluis__Store__VaultRecord *vault)
     return has_room(s);
 }
 
-static void take_step(struct step *s, const struct kl_read *read, bool leads, uint64_t now_us)
+static void take_step(struct step *s, const struct kl_read *read, bool may_propose, uint64_t now_us)
 {
     struct pass *p = s->pass;
-    uint32_t level = KL_LEVEL_1;
-    const bool may_propose =
-        leads && kl_core_level(&read->view, &level) == KL_OK && level >= KL_LEVEL_18;
 
     if (p->begun_us == 0 || p->may_propose != may_propose || p->revision != s->ring->revision ||
         (!p->running && p->applied != read->applied && now_us - p->begun_us >= REST_US)) {

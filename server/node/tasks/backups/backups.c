@@ -407,8 +407,8 @@ static void note_failure(struct slot *s, const Kluis__Store__VaultRecord *vault,
     propose(s, vault, &op);
 }
 
-/* Records a success if the vault still shows a failure or is still due. A backup without a key id
- * is from before feature level 18, and has dealt with both. */
+/* Records a success if the vault still shows a failure or is still due. A vault record without a
+ * key id has had no backup since feature level 18. */
 static void note_success(struct slot *s, const Kluis__Store__VaultRecord *vault)
 {
     Kluis__Log__BackupFailed op = KLUIS__LOG__BACKUP_FAILED__INIT;

@@ -223,7 +223,7 @@ struct kl_needed_seal kl_needed_seal_read(const char *data_dir)
         (void)snprintf(needed.label, sizeof needed.label, "%s", label + strlen(label_mark));
         *label = '\0';
     }
-    /* Shares need no check, and earlier releases did not note the label of an HSM key. */
+    /* Shares need no check, and a keyring from an old release lacks the label of its HSM key. */
     needed.provider = label == NULL ? KL_SEAL_FILE : KL_SEAL_PKCS11;
     id = text;
     needed.known = strcmp(strsep(&id, " "), kl_seal_provider_name(needed.provider)) == 0 &&
