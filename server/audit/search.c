@@ -631,8 +631,6 @@ static enum kl_status open_file(const char *path, unsigned age, struct kl_trail_
     out->age = age;
     out->first_ms = time_of(head, HEAD_LEN);
     out->first_hash = kl_hash(KL_HASH_START, head, strcspn(head, "\n"));
-    out->earlier_ids[0] = s.st_ino;
-    out->earlier_ids[1] = s.st_ino ^ (uint64_t)kl_hash(KL_HASH_START, head, HEAD_LEN) << 32;
     /* The inode alone is not enough, because a new file often gets that of a deleted one. */
     out->end.file = out->first_ms << INODE_BITS | (1 + s.st_ino % ((1u << INODE_BITS) - 1));
     out->end.end = (uint64_t)s.st_size;
@@ -693,9 +691,7 @@ static size_t find_file(const struct kl_trail_files *files, struct kl_audit_plac
 {
     size_t i = 0;
 
-    while (i < files->n && place.file != 0 && place.file != files->list[i].end.file &&
-           place.file != files->list[i].earlier_ids[0] &&
-           place.file != files->list[i].earlier_ids[1]) {
+    while (i < files->n && place.file != 0 && place.file != files->list[i].end.file) {
         i++;
     }
     return i;

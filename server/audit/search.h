@@ -9,7 +9,6 @@
 struct kl_trail_files {
     struct kl_trail_file {
         struct kl_audit_place end;
-        uint64_t earlier_ids[2]; /* These identify the file in page tokens of earlier releases. */
         uint64_t first_ms;   /* The time of the first record, or changed_ms if that is damaged. */
         uint64_t changed_ms; /* The time of the last write. */
         uint32_t first_hash; /* The hash of the first line, which a copy of the file shares. */

@@ -513,28 +513,6 @@ TEST(search, damaged_coverage)
     kl_audit_free(audit);
 }
 
-/* A page token of an earlier release names the file by its inode. */
-TEST(search, token_from_before_an_upgrade)
-{
-    char path[TRAIL_PATH_LEN];
-    struct kl_audit_options o;
-    struct kl_audit *audit;
-    struct result r;
-    struct stat s;
-
-    trail_path(path);
-    o = trail_options(path);
-    audit = trail_open(&o);
-    put_some(audit, 1, 3);
-    CHECK_EQ(stat(path, &s), 0);
-    put_some(audit, 4, 20);
-    begin(&r, NULL);
-    r.search.place = (struct kl_audit_place){s.st_ino, (uint64_t)s.st_size};
-    CHECK_EQ(finish(audit, &r), 0);
-    CHECK_EQ(r.found, 3);
-    kl_audit_free(audit);
-}
-
 /* Replaces the C library's function, so that every log with a data_dir finds its disk full. */
 int fstatvfs(int fildes, struct statvfs *buf)
 {
