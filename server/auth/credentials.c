@@ -39,7 +39,7 @@ bool kl_secret_digest_eq(struct kl_bytes kept, const uint8_t digest[KL_SECRET_DI
 
 /*
  * The layout of a stored password verifier:
- *   1 byte    format: 1 for scrypt, or 2 for PBKDF2-HMAC-SHA256 (from feature level 19)
+ *   1 byte    format: 1 for scrypt, or 2 for PBKDF2-HMAC-SHA256
  *   3         scrypt's cost N as a power of 2, its block size r and its parallelism p; or
  *             PBKDF2's iterations, big-endian
  *   0 to 64   salt; new verifiers have 16 bytes

@@ -52,9 +52,8 @@ struct kl_password {
 KL_MUST_USE bool kl_password_compose(struct kl_bytes password, struct kl_password *out);
 
 /* Hashes a password with scrypt (RFC 7914), which takes 60 to 150 ms and 32 MiB, and appends the
- * verifier to be stored. If kl_fips_only(), it uses PBKDF2 instead, which needs feature level 19.
- * The verifier records its costs, so they can be raised later. Fails with KL_NO_MEMORY or
- * KL_CRYPTO. */
+ * verifier to be stored. If kl_fips_only(), it uses PBKDF2 instead. The verifier records its costs,
+ * so they can be raised later. Fails with KL_NO_MEMORY or KL_CRYPTO. */
 KL_MUST_USE enum kl_status kl_password_hash(const uint8_t salt[16], struct kl_bytes password,
                                             struct kl_buf *verifier);
 /* Sets *right if the password matches the verifier, as given or composed. An empty verifier never matches but takes the

@@ -248,18 +248,19 @@ static bool names_backup(const char *const *patterns, size_t n)
     return false;
 }
 
-bool kl_role_names_cluster_backup(const struct kl_role *role)
+/* Returns true if the role grants or excludes the action of cluster/backup by its full name. */
+static bool names_cluster_backup(const struct kl_role *role)
 {
     return names_backup(role->actions, role->actions_n) ||
            names_backup(role->not_actions, role->not_actions_n);
 }
 
-/* Earlier releases require CLUSTER_WRITE for a cluster backup. That action still decides for a role
- * that does not name the newer one, so that no existing wildcard grants or excludes more. */
+/* Roles that were stored below feature level 18 grant a cluster backup through CLUSTER_WRITE. That
+ * action therefore decides for a role that does not name the newer one, so that no existing
+ * wildcard grants or excludes more. */
 static const char *deciding_action(const struct kl_role *role, size_t row)
 {
-    return actions[row].permission == KL_PERMISSION_CLUSTER_BACKUP &&
-                   !kl_role_names_cluster_backup(role)
+    return actions[row].permission == KL_PERMISSION_CLUSTER_BACKUP && !names_cluster_backup(role)
                ? CLUSTER_WRITE
                : actions[row].action;
 }

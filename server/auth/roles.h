@@ -77,9 +77,6 @@ const struct kl_role *kl_role_built_in(const char *id_or_name);
 /* Returns the permissions that the role grants without a condition, as bits of enum
  * kl_permission. */
 uint64_t kl_role_permissions(const struct kl_role *role);
-/* Returns true if the role grants or excludes the action of cluster/backup by its full name, which
- * releases before feature level 18 ignore. */
-bool kl_role_names_cluster_backup(const struct kl_role *role);
 /* Returns true if the role allows any call at all. */
 bool kl_role_allows_something(const struct kl_role *role);
 /* Parses an assignable scope like kl_realm_parse(), but allows a slash at its end, as Azure's role documents do. */

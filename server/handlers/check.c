@@ -80,81 +80,49 @@ enum kl_status kl_field_times(struct kl_call *call, uint64_t not_before_s, uint6
     return KL_OK;
 }
 
-/* Describes invalid tags: the request field and a human-readable explanation. */
-struct tag_fault {
-    const char *field;
-    char limit[120];
-};
-
-static enum kl_status text_fault(const struct kl_tag_limits *limits, const char *field,
-                                 const char *text, unsigned min, size_t max,
-                                 struct tag_fault *fault)
+static enum kl_status check_tag_text(struct kl_call *call, const struct kl_tag_limits *limits,
+                                     const char *field, const char *text, unsigned min, size_t max)
 {
-    enum kl_status st = kl_tag_text(limits, text, max);
+    const enum kl_status st = kl_tag_text(limits, text, max);
+    char why[sizeof call->explanation];
 
     if (st == KL_OK && (min == 0 || text[0] != 0)) {
         return KL_OK;
     }
-    fault->field = field;
-    (void)snprintf(fault->limit, sizeof fault->limit,
-                   "the text must be %u to %zu %s of UTF-8 without control characters", min, max,
-                   limits->bytes ? "bytes" : "characters");
-    return st == KL_OK ? KL_INVALID_ARGUMENT : st;
+    (void)snprintf(why, sizeof why,
+                   "the text must be %u to %zu characters of UTF-8 without control characters", min,
+                   max);
+    return kl_call_field(call, st == KL_OK ? KL_INVALID_ARGUMENT : st, field, why);
 }
 
-static enum kl_status find_fault(const struct kl_tag_limits *limits, size_t n,
-                                 Kluis__V1__Tag *const *tags, struct tag_fault *fault)
+enum kl_status kl_field_tags(struct kl_call *call, enum kl_tag_owner owner, size_t n,
+                             Kluis__V1__Tag *const *tags)
 {
+    const struct kl_tag_limits *limits = kl_tag_limits(owner, KL_LEVEL_NEWEST);
+
     if (n > limits->tags) {
-        fault->field = "tags";
-        (void)snprintf(fault->limit, sizeof fault->limit, "at most %zu tags are allowed",
-                       limits->tags);
-        return KL_INVALID_ARGUMENT;
+        char why[sizeof call->explanation];
+
+        (void)snprintf(why, sizeof why, "at most %zu tags are allowed", limits->tags);
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "tags", why);
     }
     for (size_t i = 0; i < n; i++) {
-        enum kl_status st = text_fault(limits, "tags.key", tags[i]->key, 1, limits->key, fault);
+        enum kl_status st = check_tag_text(call, limits, "tags.key", tags[i]->key, 1, limits->key);
 
         if (st == KL_OK) {
-            st = text_fault(limits, "tags.value", tags[i]->value, 0, limits->value, fault);
+            st = check_tag_text(call, limits, "tags.value", tags[i]->value, 0, limits->value);
         }
         if (st != KL_OK) {
             return st;
         }
         for (size_t k = 0; k < i; k++) {
             if (strcmp(tags[i]->key, tags[k]->key) == 0) {
-                fault->field = "tags.key";
-                (void)snprintf(fault->limit, sizeof fault->limit,
-                               "each tag key may appear only once");
-                return KL_INVALID_ARGUMENT;
+                return kl_call_field(call, KL_INVALID_ARGUMENT, "tags.key",
+                                     "each tag key may appear only once");
             }
         }
     }
     return KL_OK;
-}
-
-enum kl_status kl_field_tags(struct kl_call *call, enum kl_tag_owner owner, size_t n,
-                             Kluis__V1__Tag *const *tags)
-{
-    struct tag_fault fault = {"", ""};
-    char limit[sizeof call->explanation];
-    enum kl_status reached;
-    enum kl_status st = find_fault(kl_tag_limits(owner, KL_LEVEL_NEWEST), n, tags, &fault);
-
-    if (st != KL_OK) {
-        return kl_call_field(call, st, fault.field, fault.limit);
-    }
-    st = find_fault(kl_tag_limits(owner, KL_LEVEL_1), n, tags, &fault);
-    if (st == KL_OK) {
-        /* These tags are valid at every feature level, so the level need not be read. */
-        return KL_OK;
-    }
-    reached = kl_call_needs_level(call, KL_LEVEL_3);
-    if (reached != KL_QUORUM) {
-        return reached == KL_OK ? KL_OK : KL_UNAVAILABLE;
-    }
-    (void)snprintf(limit, sizeof limit, "%s; run kluis cluster upgrade to raise the limit",
-                   fault.limit);
-    return kl_call_field(call, st, fault.field, limit);
 }
 
 enum kl_status kl_field_page_size(struct kl_call *call, uint32_t asked, size_t *size)

@@ -16,21 +16,15 @@ void kl_tag_list_fill(struct kl_tag_list *list, size_t n, Kluis__V1__Tag *const 
     }
 }
 
-/* Checks that the group's feature level allows the command. A guarded command depends on that level
- * in any case, so *level is set for it. */
-static enum kl_status check_level(struct kl_call *call, const Kluis__Log__Command *command,
-                                  bool guarded, uint32_t *level)
+/* Works like kl_call_may_propose(), but is much cheaper at the newest level. */
+static enum kl_status check_level(struct kl_call *call, const Kluis__Log__Command *command)
 {
-    enum kl_status st;
+    uint32_t level = KL_LEVEL_1;
 
-    if (guarded && kl_call_level(call, level) == KL_OK &&
-        kl_level_with(command, *level) == *level) {
+    if (kl_call_level(call, &level) == KL_OK && kl_level_with(command, level) == level) {
         return KL_OK;
     }
-    st = kl_call_may_propose(call, command);
-    st = st == KL_OK && guarded ? kl_call_level(call, level) : st; /* It may just have risen. */
-    /* KL_NOT_FOUND means that the group has not applied its first entry yet. */
-    return st == KL_NOT_FOUND ? KL_UNAVAILABLE : st;
+    return kl_call_may_propose(call, command);
 }
 
 enum kl_status kl_plan_propose(struct kl_call *call, Kluis__Log__Command *command, bool own,
@@ -40,8 +34,7 @@ enum kl_status kl_plan_propose(struct kl_call *call, Kluis__Log__Command *comman
         .step = KL_STEP_PROPOSE, .command = KL_BUF(KL_COMMAND_MAX), .then = then};
     /* Only the main command needs the guard; other steps prepare it or clean up after it. */
     const bool guarded = !own && call->guard.vault != NULL;
-    uint32_t level = KL_LEVEL_1;
-    enum kl_status st = check_level(call, command, guarded, &level);
+    enum kl_status st = check_level(call, command);
 
     if (st != KL_OK) {
         return st;
@@ -53,10 +46,7 @@ enum kl_status kl_plan_propose(struct kl_call *call, Kluis__Log__Command *comman
         next.copy = KL_COPY_CHANGE;
     }
     st = kl_pb_pack(&command->base, &next.command);
-    if (st == KL_OK && next.command.len > KL_COMMAND_LEVEL_10_MAX) {
-        st = kl_call_needs_level(call, KL_LEVEL_11);
-    }
-    if (st == KL_OK && guarded && level >= KL_LEVEL_12) {
+    if (st == KL_OK && guarded) {
         st = kl_guard_attach(call, &next);
     }
     if (st == KL_OK && next.command.len > KL_COMMAND_LEVEL_19_MAX) {

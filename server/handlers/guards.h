@@ -84,7 +84,7 @@ KL_MUST_USE enum kl_status kl_guard_note(struct kl_call *call, const struct kl_v
 KL_MUST_USE enum kl_status kl_guard_policies(struct kl_call *call);
 /* Adds the id of the object that the call purges. */
 void kl_guard_object(struct kl_call *call, struct kl_bytes object_id);
-/* Adds the call's guard, which must exist, to a planned proposal. Needs feature level 12. */
+/* Adds the call's guard, which must exist, to a planned proposal. */
 KL_MUST_USE enum kl_status kl_guard_attach(struct kl_call *call, struct kl_plan *plan);
 
 #endif

@@ -128,21 +128,6 @@ static enum kl_status plan_creation(struct kl_call *call, Kluis__Store__VaultRec
     return kl_plan_propose(call, &command, true, withdraw ? withdraw_done : place_done, plan);
 }
 
-/* Returns KL_UNAVAILABLE if the vault's tags need feature level 3 and this group has not reached it
- * yet. The group follows the metadata group within seconds; proposing now would store a lasting
- * refusal. */
-static enum kl_status check_level(struct kl_call *call, const Kluis__Store__VaultRecord *vault)
-{
-    uint32_t level = KL_LEVEL_1;
-    enum kl_status st = KL_OK;
-
-    if (kl_tags_fit(kl_tag_limits(KL_TAGS_OF_VAULT, level), vault->tags, vault->n_tags)) {
-        return KL_OK;
-    }
-    st = kl_call_level(call, &level);
-    return st == KL_OK && level >= KL_LEVEL_3 ? KL_OK : KL_UNAVAILABLE;
-}
-
 enum kl_status kl_plan_internal_place_vault(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__PlaceVaultRequest *req = (const void *)call->request;
@@ -160,8 +145,7 @@ enum kl_status kl_plan_internal_place_vault(struct kl_call *call, struct kl_plan
     }
     (void)snprintf(call->subject, sizeof call->subject, "%s", vault->name);
     call->state = vault;
-    st = req->withdraw ? KL_OK : check_level(call, vault);
-    return st == KL_OK ? plan_creation(call, vault, req->withdraw, plan) : st;
+    return plan_creation(call, vault, req->withdraw, plan);
 }
 
 /* ---- ReleaseVault ---- */

@@ -2,7 +2,7 @@
  * Encodes and decodes page tokens, which say where a list continues. A token is the hex form of:
  *
  *   offset  size  field
- *        0     1  format: 1, or 2 from feature level 14 on for lists over vaults
+ *        0     1  format: 1, or 2 for lists over vaults
  *        1     2  group id, big-endian (lists over vaults; else 0)
  *        3     1  length of the position, 0..KL_OBJECT_NAME_MAX
  *        4     n  position: the folded name or version id after which the list continues

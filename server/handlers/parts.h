@@ -48,8 +48,6 @@ KL_MUST_USE enum kl_status kl_field_version(struct kl_call *call, const char *ve
 KL_MUST_USE enum kl_status kl_field_content_type(struct kl_call *call, const char *text);
 KL_MUST_USE enum kl_status kl_field_times(struct kl_call *call, uint64_t not_before_s,
                                           uint64_t expires_s);
-/* Validates tags against the limits of the group's current feature level. Returns KL_UNAVAILABLE if
- * that level is needed and cannot be read. */
 KL_MUST_USE enum kl_status kl_field_tags(struct kl_call *call, enum kl_tag_owner owner, size_t n,
                                          Kluis__V1__Tag *const *tags);
 /* Returns the regions that store the vaults of the call's group. */

@@ -4,7 +4,6 @@
 #include "common/alloc.h"
 #include "common/names.h"
 #include "server/auth/jwt.h"
-#include "server/core/level.h"
 #include "server/identity/trust.h"
 
 #include <stdio.h>
@@ -43,7 +42,6 @@ struct search {
     struct kl_changes *changes;
     char prefix[KL_OBJECT_NAME_MAX + 2];
     size_t compared;
-    bool may_record; /* The links may record subjects and duplicates. */
     bool has_principal;
     struct match matches[MATCHES_MAX];
     size_t n;
@@ -175,14 +173,10 @@ static bool visit_link(void *arg, const void *value, const Kluis__Store__ItemRec
 static enum kl_status find_matches(struct search *s)
 {
     const struct kl_view *view = s->login->view;
-    uint32_t level = KL_LEVEL_1;
-    enum kl_status st = kl_core_level(view, &level);
+    enum kl_status st;
 
-    s->may_record = level >= KL_LEVEL_17 && !s->login->emergency;
     kl_federated_claims(s->account->issuer->name, s->prefix);
-    st = st == KL_OK ? kl_item_scan(view, kl_metadata_id(), KL_ITEM_PRINCIPAL_NAME, s->prefix,
-                                    visit_link, s)
-                     : st;
+    st = kl_item_scan(view, kl_metadata_id(), KL_ITEM_PRINCIPAL_NAME, s->prefix, visit_link, s);
     for (size_t i = 0; st == KL_OK && i < s->n; i++) {
         struct match *m = &s->matches[i];
 
@@ -284,8 +278,6 @@ static enum kl_status record_subject(const struct search *s, const struct match 
         obstacle = "that user has another account at the provider";
     } else if (m->fit != FIT_CLAIM) {
         obstacle = "the provider has not verified exactly that value";
-    } else if (!s->may_record) {
-        obstacle = "the cluster is below feature level 17";
     } else if (s->subject[0] != '\0' && kl_text_check(s->subject, KL_SUBJECT_MAX) == KL_OK) {
         index.linked_subject = kl_pb_text(s->subject);
         index.pinned_issuer = s->account->issuer->issuer;
@@ -347,7 +339,7 @@ static enum kl_status note_duplicates(const struct search *s, struct kl_session 
             return refuse(s, "this account also belongs to a disabled principal; an administrator "
                              "must enable that principal or remove its federated credential");
         }
-        if (s->may_record && strcmp(index.duplicate_id, own->id) != 0) {
+        if (!s->login->emergency && strcmp(index.duplicate_id, own->id) != 0) {
             index.duplicate_id = own->id;
             kl_changes_put(s->changes, KL_ITEM_PRINCIPAL_NAME, m->item, m->index.record,
                            &index.base);

@@ -8,10 +8,10 @@
  * so single sign-on ignores them.
  *
  * An account is, in this order, the principal that has its "sub", the user whose link has recorded
- * that "sub", or the principal whose link matches a claim. From feature level 17 on, a user's
- * personal link records the "sub" of the first account that uses it for single sign-on. A federated
- * login records nothing, because some issuers give its tokens another "sub". The record is part of
- * the link's index item, so it ends with the link.
+ * that "sub", or the principal whose link matches a claim. A user's personal link records the "sub"
+ * of the first account that uses it for single sign-on. A federated login records nothing, because
+ * some issuers give its tokens another "sub". The record is part of the link's index item, so it
+ * ends with the link.
  *
  * If an account also matches the personal link of another principal, the two are duplicates. They
  * are never merged. The link records the duplicate, so that an administrator can be told.

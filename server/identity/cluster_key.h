@@ -3,10 +3,10 @@
  * (ClusterKey in proto/item.proto). Their names are:
  *   digest     Computes the digests of client secrets. It only verifies, and is never replaced.
  *   seed/ID    Derives one client secret, so that a retry returns the same secret. It is deleted
- *              after KL_SEED_LIFE_MS. Seeds need feature level 12.
+ *              after KL_SEED_LIFE_MS.
  *   sign/KID   Signs access tokens.
  *   tickets    Authenticates refresh tokens and codes (ticket.h). Each revocation replaces it.
- *              Until the first revocation "digest" is used instead, as before level 12.
+ *              Until the first revocation "digest" is used instead.
  */
 #ifndef KL_CLUSTER_KEY_H
 #define KL_CLUSTER_KEY_H

@@ -4,8 +4,8 @@
  * A principal lists its token revocations, each with a credential's id and a rising serial. A token
  * carries the id of its credential and the newest serial that its login saw. Only revocations with a
  * higher serial apply to it, so a federated credential that is added again gets working tokens,
- * while its earlier ones stay revoked. A token of a release before feature level 18 names no
- * credential, so every revocation of its principal ends it.
+ * while its earlier ones stay revoked. A refresh token that was issued below feature level 18
+ * names no credential, so every revocation of its principal ends it.
  *
  * A trusted issuer has a generation, which rises when a change of its settings stops accepting tokens
  * that it accepted before. A token from a federated credential carries the generation that its login

@@ -1,5 +1,5 @@
 /*
- * Reads groups of principals and their memberships from the metadata group. Feature level 13.
+ * Reads groups of principals and their memberships from the metadata group.
  *
  *   item kind                name                 value
  *   KL_ITEM_PRINCIPAL_GROUP  GROUP                PrincipalGroup

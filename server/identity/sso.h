@@ -1,6 +1,6 @@
 /*
  * Implements single sign-on, in which the cluster is an OpenID Connect relying party of a trusted
- * issuer, the provider. Feature level 13.
+ * issuer, the provider.
  *
  * The cluster stores nothing until the provider has authenticated the user. A sign-on travels in
  * the "state" parameter as a SignOnState (proto/item.proto), authenticated like a ticket. Its nonce

@@ -3,8 +3,8 @@
  *
  *   offset  size  field
  *        0     8  "KLUISBAK"
- *        8     4  format: 1 for secrets, 2 for keys and certificates, 3 like 2 with an HSM key,
- *                 4 like 2 or 3 with fields of feature level 12; plus 256 if the blob carries its key
+ *        8     4  format: 1 for secrets, 4 for keys and certificates; plus 256 if the blob carries
+ *                 its key. Releases before 0.20 also wrote 2 and 3, which have the layout of 4
  *       12     4  kind of the object
  *       16     8  bytes of the whole blob
  *       24     4  number of chunks, c
@@ -14,8 +14,7 @@
  *       48    16  id of the current version
  *       64    16  fingerprint of the geography root
  *       80    32  salt: random; or "TIME", 0 (2), Unix milliseconds of the writing (6), tag of the
- *                 vault (4), tag of the cluster or random (4), random (12). Older readers treat all
- *                 32 bytes as salt
+ *                 vault (4), tag of the cluster or random (4), random (12)
  *      112    64  geography
  *      176    36  subscription, lower case
  *      212   128  name of the object
@@ -60,10 +59,6 @@
 #include <ctype.h>
 
 enum {
-    FORMAT_1 = 1,
-    FORMAT_2 = 2,
-    FORMAT_3 = 3,
-    FORMAT_4 = 4,
     MAGIC_LEN = 8,
     SALT_LEN = 32,
     AT_FORMAT = 8,
@@ -205,7 +200,7 @@ enum kl_status kl_blob_writer_new(struct kl_keyring *ring, const struct kl_blob_
     w->ring = ring;
     w->head = *head;
     lower(w->head.subscription);
-    w->head.format = head->format == 0 ? FORMAT_1 : head->format;
+    w->head.format = head->format == 0 ? KL_BLOB_PLAIN : head->format;
     w->plain = KL_BUF(KL_BLOB_MAX);
     *out = w;
     return KL_OK;
@@ -215,7 +210,7 @@ enum kl_status kl_blob_writer_policies(struct kl_blob_writer *w, struct kl_bytes
 {
     enum kl_status st;
 
-    if (w->head.format != FORMAT_2 || w->plain.len != 0 || packed.len > KL_RECORD_MAX) {
+    if (w->head.format == KL_BLOB_PLAIN || w->plain.len != 0 || packed.len > KL_RECORD_MAX) {
         return KL_INTERNAL;
     }
     st = kl_buf_put_be32(&w->plain, (uint32_t)packed.len);
@@ -233,11 +228,6 @@ enum kl_status kl_blob_writer_add(struct kl_blob_writer *w, const struct kl_blob
     }
     if (!meta_is_whole(version->meta)) {
         return KL_CORRUPT; /* Fail now rather than write a backup that cannot be restored. */
-    }
-    if (w->head.format == FORMAT_2 && version->meta->key != NULL && version->meta->key->hsm) {
-        /* Earlier releases must refuse the blob: they would mistake the wrapped HSM key for the key
-         * itself. */
-        w->head.format = FORMAT_3;
     }
     if (meta_len > KL_RECORD_MAX || version->payload.len > KL_BLOB_MAX ||
         blob_len(w, w->plain.len + VERSION_HEAD_LEN + meta_len + version->payload.len) >
@@ -257,12 +247,6 @@ enum kl_status kl_blob_writer_add(struct kl_blob_writer *w, const struct kl_blob
     }
     w->added++;
     return KL_OK;
-}
-
-void kl_blob_writer_needs_level_12(struct kl_blob_writer *w)
-{
-    assert(w->head.format >= FORMAT_2);
-    w->head.format = FORMAT_4;
 }
 
 /* Writes the header, except for its authentication tag, and the carried key. */
@@ -397,7 +381,7 @@ enum kl_status kl_blob_peek(struct kl_bytes blob, struct kl_blob_head *head)
         return KL_BLOB_TRUNCATED;
     }
     h.format = kl_get_be32(blob.ptr + AT_FORMAT) & ~(uint32_t)KL_CARRIES_KEY;
-    if (h.format < FORMAT_1 || h.format > FORMAT_4) {
+    if (h.format < KL_BLOB_PLAIN || h.format > KL_BLOB_WITH_POLICIES) {
         return KL_BLOB_FORMAT;
     }
     if (blob.len < HEAD_LEN + carried_len(blob.ptr)) {
@@ -546,7 +530,7 @@ static enum kl_status check_versions(struct kl_blob_reader *r)
     uint32_t count = 0;
     size_t at = 0;
 
-    if (r->head.format >= FORMAT_2) {
+    if (r->head.format != KL_BLOB_PLAIN) {
         if (r->plain.len < 4 || kl_get_be32(r->plain.ptr) > r->plain.len - 4) {
             return KL_BLOB_MALFORMED;
         }

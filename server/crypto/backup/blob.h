@@ -9,6 +9,9 @@
 
 #include "server/crypto/keyring/keyring.h"
 
+/* The formats of new blobs: for secrets, and for keys and certificates. */
+enum { KL_BLOB_PLAIN = 1, KL_BLOB_WITH_POLICIES = 4 };
+
 struct kl_blob_head {
     char geography[KL_LOCATION_MAX + 1];
     char subscription[37];
@@ -18,7 +21,7 @@ struct kl_blob_head {
     uint64_t applied_index; /* Log index of the consistent read that the backup was made from. */
     uint64_t created_ms;    /* Creation time of the object. */
     uint8_t current_version[KL_ID_LEN];
-    uint32_t format;     /* 1, or 2 with policies; see blob.c for 3 and 4. 0 means 1. */
+    uint32_t format;     /* See blob.c. For the writer, 0 means KL_BLOB_PLAIN. */
     uint64_t written_ms; /* Cluster time of the backup; 0 in blobs from earlier releases. */
     /* Identifies the name of the source vault; valid only if written_ms is set. */
     uint32_t vault_tag;
@@ -42,16 +45,14 @@ struct kl_blob_writer;
 KL_MUST_USE enum kl_status kl_blob_writer_new(struct kl_keyring *ring,
                                               const struct kl_blob_head *head,
                                               struct kl_blob_writer **out);
-/* Adds the object's policies to a format 2 blob. Call it once, before the first version. */
+/* Adds the object's policies to a blob of KL_BLOB_WITH_POLICIES. Call it once, before the first
+ * version. */
 KL_MUST_USE enum kl_status kl_blob_writer_policies(struct kl_blob_writer *w,
                                                    struct kl_bytes packed);
 /* Adds a version. Fails with KL_CORRUPT if the metadata lacks a 16-byte id or attributes, with
  * KL_TOO_LARGE, or with KL_INTERNAL if there are more versions than the header declares. */
 KL_MUST_USE enum kl_status kl_blob_writer_add(struct kl_blob_writer *w,
                                               const struct kl_blob_version *version);
-/* Marks a blob with policies as one that holds fields of feature level 12, so that earlier releases
- * refuse it. Call it after kl_blob_writer_policies(). */
-void kl_blob_writer_needs_level_12(struct kl_blob_writer *w);
 /* Encrypts the blob and appends it to *out. Fails with KL_TOO_LARGE above KL_BLOB_MAX, or with
  * KL_INTERNAL if the number of versions differs from the header. */
 KL_MUST_USE enum kl_status kl_blob_writer_finish(struct kl_blob_writer *w, struct kl_buf *out);

@@ -59,13 +59,12 @@ KL_MUST_USE enum kl_status kl_keyring_describe(Kluis__Store__KeyringRecord *reco
 KL_MUST_USE enum kl_status kl_keyring_reseal(Kluis__Store__KeyringRecord *record,
                                              struct kl_seal *seal, const struct kl_entropy *entropy,
                                              const struct kl_seal_description *to);
-/* Adds a value key (see keyring.h). Needs feature level 12. Returns KL_EXHAUSTED, with the record
- * unchanged, if it already has KL_RESEALS_MAX. */
+/* Adds a value key (see keyring.h). Returns KL_EXHAUSTED, with the record unchanged, if it already
+ * has KL_RESEALS_MAX. */
 KL_MUST_USE enum kl_status kl_keyring_add_value_key(Kluis__Store__KeyringRecord *record,
                                                     struct kl_seal *seal,
                                                     const struct kl_entropy *entropy);
-/* Records the id of a replaced seal, dropping the oldest id beyond KL_RESEALS_MAX. Needs feature
- * level 12. */
+/* Records the id of a replaced seal, dropping the oldest id beyond KL_RESEALS_MAX. */
 KL_MUST_USE enum kl_status kl_keyring_note_earlier(Kluis__Store__KeyringRecord *record,
                                                    const struct kl_seal *replaced);
 /* Returns true if the record's current seal is one that had been replaced earlier. */
@@ -75,7 +74,7 @@ KL_MUST_USE enum kl_status kl_keyring_demand_reseal(Kluis__Store__KeyringRecord 
                                                     struct kl_seal *seal);
 /* Returns true if that was recorded, and no reseal has followed. */
 bool kl_keyring_needs_reseal(const Kluis__Store__KeyringRecord *record);
-/* Records that a replaced seal has protected the current backup key. Needs feature level 12. */
+/* Records that a replaced seal has protected the current backup key. */
 KL_MUST_USE enum kl_status kl_keyring_note_exposed(Kluis__Store__KeyringRecord *record);
 /* Returns true if that was recorded or the dates show it, and the backup key has not been rotated
  * since. */

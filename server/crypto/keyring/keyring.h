@@ -2,10 +2,10 @@
  * The key hierarchy. The seal wraps the root keys and the geography root (the backup key). A root
  * key wraps vault keys, a vault key wraps object keys, and an object key encrypts payloads.
  * An object never changes its key. So that a leaked seal and disk cannot decrypt versions written
- * later, each reseal from feature level 12 on adds a value key, wrapped by the new seal. Payloads
- * are then encrypted with HMAC-SHA256(newest value key, object key). Value keys are numbered from 1
- * and are never removed. Each is derived from the new seal and its number, so repeating a reseal
- * that a recovery has lost gives the same key.
+ * later, each reseal adds a value key, wrapped by the new seal. Payloads are then encrypted with
+ * HMAC-SHA256(newest value key, object key). Value keys are numbered from 1 and are never removed.
+ * Each is derived from the new seal and its number, so repeating a reseal that a recovery has lost
+ * gives the same key. Reseals below feature level 12 have left no value key.
  * All wrapped keys and sealed payloads have this layout (AES-256-GCM, SP 800-38D):
  *   offset  size  field
  *        0     1  format: 1

@@ -514,22 +514,19 @@ static uint32_t months_of(const X509 *cert)
     return months < 1 ? 1 : months > MONTHS_MAX ? MONTHS_MAX : (uint32_t)months;
 }
 
-static bool describe(const X509 *cert, bool level_12, Kluis__Store__CertificatePolicy *policy)
+static bool describe(const X509 *cert, Kluis__Store__CertificatePolicy *policy)
 {
     char subject[KL_SUBJECT_SIZE];
 
     if (kl_names_first(policy) == NULL &&
-        !kl_names_describe(cert, level_12 && (policy->written_empty & KL_EMPTY_URIS) == 0,
-                           policy)) {
+        !kl_names_describe(cert, (policy->written_empty & KL_EMPTY_URIS) == 0, policy)) {
         return false;
     }
     if (policy->subject[0] == '\0' &&
-        !kl_subject_print(X509_get_subject_name(cert),
-                          level_12 ? KL_SUBJECT_AZURE : KL_SUBJECT_AS_ENCODED, subject,
-                          sizeof subject) &&
+        !kl_subject_print(X509_get_subject_name(cert), KL_SUBJECT_AZURE, subject, sizeof subject) &&
         subject[0] != '\0') {
         policy->subject = kl_strdup(subject);
-        policy->subject_last_first = level_12;
+        policy->subject_last_first = true;
     }
     if (policy->subject == NULL) {
         policy->subject = (char *)(uintptr_t)protobuf_c_empty_string;
@@ -538,21 +535,21 @@ static bool describe(const X509 *cert, bool level_12, Kluis__Store__CertificateP
     if (policy->key_usage == 0) {
         policy->key_usage = usage_of(cert);
         policy->written_empty &= ~(uint32_t)KL_EMPTY_KEY_USAGE;
-        policy->written_empty |= level_12 && policy->key_usage == 0 ? KL_EMPTY_KEY_USAGE : 0;
+        policy->written_empty |= policy->key_usage == 0 ? KL_EMPTY_KEY_USAGE : 0;
     }
-    policy->ca = level_12 && is_ca(cert);
+    policy->ca = is_ca(cert);
     return policy->n_ekus != 0 || describe_ekus(cert, policy);
 }
 
 enum kl_status kl_certificate_describe(struct kl_bytes der, const Kluis__Store__KeyPart *key,
-                                       bool level_12, Kluis__Store__CertificatePolicy *policy)
+                                       Kluis__Store__CertificatePolicy *policy)
 {
     const uint8_t *p = der.ptr;
     X509 *cert = d2i_X509(NULL, &p, (long)der.len);
     enum kl_status st = KL_CORRUPT;
 
     if (cert != NULL) {
-        st = describe(cert, level_12, policy) ? KL_OK : KL_NO_MEMORY;
+        st = describe(cert, policy) ? KL_OK : KL_NO_MEMORY;
         if (policy->key->curve != key->curve) {
             policy->curve_written = (char *)(uintptr_t)protobuf_c_empty_string;
         }

@@ -65,8 +65,6 @@ KL_MUST_USE enum kl_status kl_certificate_check(Kluis__Store__CertificatePolicy 
                                                 struct kl_flaw *flaw);
 /* Returns false if a value in the subject has a control character, escaped or not. */
 bool kl_certificate_subject_is_printable(const char *subject);
-/* Returns true if the subject names an attribute type in a way that needs feature level 12. */
-bool kl_certificate_subject_has_newer_type(const char *subject);
 /* Compares two subjects without regard to spacing, quoting, case and the names of their types. */
 KL_MUST_USE enum kl_status kl_certificate_subject_same(const char *a, const char *b, bool *same);
 /* Returns true for an IPv4 or IPv6 address, which a policy may also list among its DNS names. */
@@ -105,9 +103,9 @@ KL_MUST_USE enum kl_status kl_certificate_csr(const Kluis__Store__CertificatePol
 KL_MUST_USE enum kl_status kl_certificate_add_names(struct kl_bytes der,
                                                     Kluis__Store__CertificatePolicy *policy);
 /* Fills in the policy's unset properties from an existing certificate. Strings and lists are
- * allocated with kl_malloc(). Without level_12, it uses only what earlier releases can read. */
+ * allocated with kl_malloc(). */
 KL_MUST_USE enum kl_status kl_certificate_describe(struct kl_bytes der,
-                                                   const Kluis__Store__KeyPart *key, bool level_12,
+                                                   const Kluis__Store__KeyPart *key,
                                                    Kluis__Store__CertificatePolicy *policy);
 
 /* ---- the rules of a CA (issuance.c) ---- */

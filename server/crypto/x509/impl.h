@@ -30,9 +30,8 @@ X509_NAME *kl_subject_of(const Kluis__Store__CertificatePolicy *policy,
  * (RFC 5280, 4.1.2.4). Returns false when out of memory. */
 bool kl_subject_fill_empty(X509_NAME *name, const Kluis__Store__CertificatePolicy *policy);
 enum kl_subject_style {
-    KL_SUBJECT_AS_ENCODED, /* Components in encoded order, as in a policy below feature level 12. */
-    KL_SUBJECT_RFC_4514,   /* Components in reverse order. */
-    KL_SUBJECT_AZURE,      /* Reverse order, with Azure's attribute names, such as S for ST. */
+    KL_SUBJECT_RFC_4514, /* Components in reverse order. */
+    KL_SUBJECT_AZURE,    /* Reverse order, with Azure's attribute names, such as S for ST. */
 };
 /* Writes a name as text. Returns true if it was truncated, which happens at a character
  * boundary. */

@@ -18,63 +18,55 @@ enum {
 static const struct attribute {
     const char *name;
     const char *openssl;
-    bool newer; /* The name is unknown to releases before feature level 12. */
 } attributes[] = {
-    {"CN", "CN", false},
-    {"O", "O", false},
-    {"OU", "OU", false},
-    {"C", "C", false},
-    {"L", "L", false},
-    {"S", "ST", false},
-    {"ST", "ST", false},
-    {"DC", "DC", false},
-    {"UID", "UID", false},
-    {"SN", "SN", false},
-    {"G", "GN", false},
-    {"T", "title", false},
-    {"E", "emailAddress", false},
-    {"emailAddress", "emailAddress", false},
-    {"STREET", "street", false},
-    {"SERIALNUMBER", "serialNumber", false},
-    {"PostalCode", "postalCode", true},
-    {"POBox", "postOfficeBox", true},
-    {"Phone", "telephoneNumber", true},
-    {"I", "initials", true},
-    {"Description", "description", true},
-    {"Email", "emailAddress", true},
-    {"GN", "GN", true},
-    {"givenName", "GN", true},
-    {"surname", "SN", true},
-    {"title", "title", true},
-    {"initials", "initials", true},
-    {"dnQualifier", "dnQualifier", true},
-    {"pseudonym", "pseudonym", true},
-    {"generationQualifier", "generationQualifier", true},
-    {"businessCategory", "businessCategory", true},
-    {"organizationIdentifier", "organizationIdentifier", true},
-    {"unstructuredName", "unstructuredName", true},
-    {"unstructuredAddress", "unstructuredAddress", true},
-    {"jurisdictionC", "jurisdictionC", true},
-    {"jurisdictionST", "jurisdictionST", true},
-    {"jurisdictionL", "jurisdictionL", true},
+    {"CN", "CN"},
+    {"O", "O"},
+    {"OU", "OU"},
+    {"C", "C"},
+    {"L", "L"},
+    {"S", "ST"},
+    {"ST", "ST"},
+    {"DC", "DC"},
+    {"UID", "UID"},
+    {"SN", "SN"},
+    {"G", "GN"},
+    {"T", "title"},
+    {"E", "emailAddress"},
+    {"emailAddress", "emailAddress"},
+    {"STREET", "street"},
+    {"SERIALNUMBER", "serialNumber"},
+    {"PostalCode", "postalCode"},
+    {"POBox", "postOfficeBox"},
+    {"Phone", "telephoneNumber"},
+    {"I", "initials"},
+    {"Description", "description"},
+    {"Email", "emailAddress"},
+    {"GN", "GN"},
+    {"givenName", "GN"},
+    {"surname", "SN"},
+    {"title", "title"},
+    {"initials", "initials"},
+    {"dnQualifier", "dnQualifier"},
+    {"pseudonym", "pseudonym"},
+    {"generationQualifier", "generationQualifier"},
+    {"businessCategory", "businessCategory"},
+    {"organizationIdentifier", "organizationIdentifier"},
+    {"unstructuredName", "unstructuredName"},
+    {"unstructuredAddress", "unstructuredAddress"},
+    {"jurisdictionC", "jurisdictionC"},
+    {"jurisdictionST", "jurisdictionST"},
+    {"jurisdictionL", "jurisdictionL"},
 };
 enum { ATTRIBUTES = sizeof attributes / sizeof attributes[0] };
 
-static const struct attribute *find_attribute(const char *name)
+static const char *attribute_of(const char *name)
 {
     for (size_t i = 0; i < ATTRIBUTES; i++) {
         if (strcasecmp(attributes[i].name, name) == 0) {
-            return &attributes[i];
+            return attributes[i].openssl;
         }
     }
-    return NULL;
-}
-
-static const char *attribute_of(const char *name)
-{
-    const struct attribute *known = find_attribute(name);
-
-    return known != NULL ? known->openssl : strncasecmp(name, "OID.", 4) == 0 ? name + 4 : name;
+    return strncasecmp(name, "OID.", 4) == 0 ? name + 4 : name;
 }
 
 /* ---- from text ---- */
@@ -93,9 +85,9 @@ static char take_protected(const char **p)
 
 /*
  * Parses one "NAME=VALUE" component of *text, resolving quotes and backslash escapes. Returns false
- * if there is no valid one. Without level_12, doubled quotes are dropped, as in earlier releases.
+ * if there is no valid one. Without last_first, doubled quotes are dropped.
  */
-static bool take_rdn(const char **text, bool level_12, char *name, size_t name_size, char *value,
+static bool take_rdn(const char **text, bool last_first, char *name, size_t name_size, char *value,
                      size_t value_size)
 {
     const char *p = *text + strspn(*text, " ");
@@ -118,7 +110,7 @@ static bool take_rdn(const char **text, bool level_12, char *name, size_t name_s
         bool kept = quoted;
         char c = *p;
 
-        if (level_12 && quoted && c == '"' && p[1] == '"') {
+        if (last_first && quoted && c == '"' && p[1] == '"') {
             p++; /* Two quotes stand for one, as Windows and .NET write it. */
         } else if (c == '"') {
             quoted = !quoted;
@@ -146,9 +138,10 @@ static enum kl_status bad_subject(struct kl_flaw *flaw)
                    "the subject must be an X.500 name such as CN=example.com, O=Example, C=NL");
 }
 
-/* Parses a subject. level_12 is the policy's subject_last_first. Returns NULL when out of memory,
- * or with *flaw set if the subject is invalid. */
-static X509_NAME *name_of(const char *subject, bool level_12, struct kl_flaw *flaw)
+/* Parses a subject. last_first is the policy's subject_last_first. Policies that were stored below
+ * feature level 12 lack it, and their components are encoded from left to right. Returns NULL when
+ * out of memory, or with *flaw set if the subject is invalid. */
+static X509_NAME *name_of(const char *subject, bool last_first, struct kl_flaw *flaw)
 {
     X509_NAME *out = X509_NAME_new();
     const char *p = subject;
@@ -158,9 +151,10 @@ static X509_NAME *name_of(const char *subject, bool level_12, struct kl_flaw *fl
         char name[TYPE_SIZE];
         char value[VALUE_SIZE];
 
-        if (!take_rdn(&p, level_12, name, sizeof name, value, sizeof value) || ++rdns > RDNS_MAX ||
+        if (!take_rdn(&p, last_first, name, sizeof name, value, sizeof value) ||
+            ++rdns > RDNS_MAX ||
             X509_NAME_add_entry_by_txt(out, attribute_of(name), MBSTRING_UTF8,
-                                       (const unsigned char *)value, -1, level_12 ? 0 : -1,
+                                       (const unsigned char *)value, -1, last_first ? 0 : -1,
                                        0) != 1) {
             (void)bad_subject(flaw);
             X509_NAME_free(out);
@@ -204,28 +198,11 @@ bool kl_certificate_subject_is_printable(const char *subject)
     return true;
 }
 
-bool kl_certificate_subject_has_newer_type(const char *subject)
-{
-    char name[TYPE_SIZE];
-    char value[VALUE_SIZE];
-
-    while (take_rdn(&subject, true, name, sizeof name, value, sizeof value)) {
-        const struct attribute *known = find_attribute(name);
-
-        if (known != NULL && known->newer && OBJ_sn2nid(name) == NID_undef &&
-            OBJ_ln2nid(name) == NID_undef) {
-            return true;
-        }
-        subject += *subject != '\0';
-    }
-    return false;
-}
-
-static enum kl_status same_name(const char *a, const char *b, bool level_12, bool *same)
+static enum kl_status same_name(const char *a, const char *b, bool last_first, bool *same)
 {
     struct kl_flaw flaw = {.field = ""};
-    X509_NAME *first = name_of(a, level_12, &flaw);
-    X509_NAME *second = first == NULL ? NULL : name_of(b, level_12, &flaw);
+    X509_NAME *first = name_of(a, last_first, &flaw);
+    X509_NAME *second = first == NULL ? NULL : name_of(b, last_first, &flaw);
     const enum kl_status st = second != NULL || flaw.field[0] != '\0' ? KL_OK : KL_NO_MEMORY;
 
     *same = strcmp(a, b) == 0 || (second != NULL && X509_NAME_cmp(first, second) == 0);
@@ -312,8 +289,8 @@ static bool print_as_azure(BIO *to, const X509_NAME *name)
 
 bool kl_subject_print(const X509_NAME *name, enum kl_subject_style style, char *out, size_t size)
 {
-    const unsigned long flags = VALUE_FLAGS | XN_FLAG_SEP_CPLUS_SPC | XN_FLAG_FN_SN |
-                                (style == KL_SUBJECT_RFC_4514 ? XN_FLAG_DN_REV : 0);
+    const unsigned long flags =
+        VALUE_FLAGS | XN_FLAG_SEP_CPLUS_SPC | XN_FLAG_FN_SN | XN_FLAG_DN_REV;
     BIO *to = BIO_new(BIO_s_mem());
     bool cut = false;
     int n = 0;

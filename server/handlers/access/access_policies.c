@@ -124,7 +124,7 @@ static enum kl_status read_revision(struct kl_call *call, struct kl_bytes vault_
         return st;
     }
     /* A client that sends back an empty revision writes unconditionally, and may undo a concurrent
-     * change. A leader of an earlier release would refuse the zeros. */
+     * change. A leader of release 0.19 would refuse the zeros. */
     st = kl_call_level(call, &level);
     if (st == KL_OK && level >= KL_LEVEL_20) {
         kl_hex_encode(none, KL_ID_LEN, revision);
@@ -163,10 +163,7 @@ struct policy_update {
     struct kl_bytes vault_id;
     const Kluis__V1__AccessPolicySetRequest *req;
     Kluis__V1__AccessPolicySetResponse *response;
-    size_t policies_n; /* number of policies that the vault will have after the change */
-    /* true from feature level 12 on, which stores the order, storage permissions and empty
-     * policies */
-    bool keeps_written;
+    size_t policies_n;       /* number of policies that the vault will have after the change */
     uint32_t last;           /* the highest list position assigned so far */
     struct kl_arena scratch; /* holds the stored policy that is being replaced */
 };
@@ -203,7 +200,7 @@ static bool visit_old(void *arg, const void *value, const Kluis__Store__ItemReco
     const Kluis__Item__AccessPolicy *old = value;
     struct policy_update *s = arg;
 
-    if (s->keeps_written && !s->req->replace) {
+    if (!s->req->replace) {
         s->last = old->position > s->last ? old->position : s->last;
     }
     if (!is_in(s->req, record->name)) {
@@ -253,9 +250,6 @@ static enum kl_status draft_permissions(const struct policy_update *s,
     now->n_certificates =
         join_words(base->n_certificates, base->certificates, wanted->n_certificates,
                    wanted->certificates, repeats, d->certificates);
-    if (!s->keeps_written) {
-        return KL_OK;
-    }
     if (!storage_fits(wanted)) {
         return kl_call_field(
             s->call, KL_INVALID_ARGUMENT, "policies.storage",
@@ -311,12 +305,9 @@ static enum kl_status set_one(struct policy_update *s, const Kluis__V1__AccessPo
     if (st != KL_OK) {
         return st;
     }
-    if (s->keeps_written) {
-        draft_rest(s, old, &d.policy);
-    }
+    draft_rest(s, old, &d.policy);
     r->policies[r->n_policies++] = policy_message(s->call->arena, id, &d.policy);
-    if (d.policy.permission_mask != 0 || d.policy.n_storage != 0 ||
-        (s->keeps_written && s->req->as_written)) {
+    if (d.policy.permission_mask != 0 || d.policy.n_storage != 0 || s->req->as_written) {
         kl_changes_put(s->changes, KL_ITEM_POLICY, id, record, &d.policy.base);
         s->policies_n++;
     } else if (record != NULL) {
@@ -380,15 +371,12 @@ static enum kl_status collect(struct kl_call *call, const Kluis__V1__AccessPolic
 {
     struct policy_update s = {.call = call, .changes = changes, .req = req, .response = r};
     Kluis__Store__VaultRecord *vault = NULL;
-    uint32_t level = KL_LEVEL_1;
     enum kl_status st = check_list(call, req);
 
     st = st == KL_OK ? kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault) : st;
-    st = st == KL_OK ? kl_call_level(call, &level) : st;
     if (st != KL_OK) {
         return st;
     }
-    s.keeps_written = level >= KL_LEVEL_12;
     s.vault_id = kl_pb_view(vault->vault_id);
     kl_changes_of_vault(s.changes, vault->name, vault->vault_id);
     kl_changes_if_match(s.changes, req->if_match);

@@ -66,7 +66,7 @@ static enum kl_status add_revocation(struct kl_call *call, Kluis__Item__Principa
     list[kept]->serial = kl_serial_after(last, call->time_ms);
     p->revocations = list;
     p->n_revocations = kept + 1;
-    return kl_call_needs_level(call, KL_LEVEL_18);
+    return KL_OK;
 }
 
 /* Ends the tokens of a removed credential. For anything but a federated credential, a user loses all
@@ -109,11 +109,9 @@ enum kl_status kl_note_removed_credentials(struct kl_call *call, const Kluis__It
     char **list =
         kl_arena_array(call->arena, old->n_removed_credentials + HISTORY_MAX, sizeof *list);
     struct ids before, after;
-    uint32_t level = KL_LEVEL_1;
     size_t n = 0;
-    enum kl_status st = list == NULL ? KL_NO_MEMORY : kl_call_level(call, &level);
+    enum kl_status st = list == NULL ? KL_NO_MEMORY : list_ids(old, &before);
 
-    st = st == KL_OK ? list_ids(old, &before) : st;
     st = st == KL_OK ? list_ids(now, &after) : st;
     if (st != KL_OK) {
         return st;
@@ -135,10 +133,8 @@ enum kl_status kl_note_removed_credentials(struct kl_call *call, const Kluis__It
             st = end_tokens(call, now, before.all[i], federated);
         }
     }
-    if (level >= KL_LEVEL_18) {
-        now->n_removed_credentials = n < HISTORY_MAX ? n : HISTORY_MAX;
-        now->removed_credentials = list + n - now->n_removed_credentials;
-    }
+    now->n_removed_credentials = n < HISTORY_MAX ? n : HISTORY_MAX;
+    now->removed_credentials = list + n - now->n_removed_credentials;
     return st;
 }
 
@@ -254,13 +250,13 @@ enum kl_status kl_plan_principal_revoke_credential(struct kl_call *call, struct 
     const Kluis__V1__PrincipalRevokeCredentialRequest *req = (const void *)call->request;
     const Kluis__V1__Federated *f = req->federated;
     char id[KL_UUID_LEN + 1];
-    enum kl_status st = kl_call_needs_level(call, KL_LEVEL_18);
+    enum kl_status st = KL_OK;
 
-    if (st == KL_OK && (f == NULL) == (req->credential_id[0] == '\0')) {
-        st = kl_call_field(call, KL_INVALID_ARGUMENT, "credential_id",
-                           "give either a credential's id or a federated credential");
+    if ((f == NULL) == (req->credential_id[0] == '\0')) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "credential_id",
+                             "give either a credential's id or a federated credential");
     }
-    if (st == KL_OK && f != NULL) {
+    if (f != NULL) {
         const Kluis__Item__Federated named = {
             .issuer = f->issuer, .claim = f->claim, .value = f->value};
 

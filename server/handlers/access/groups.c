@@ -256,10 +256,10 @@ enum kl_status kl_plan_principal_group_create(struct kl_call *call, struct kl_pl
     Kluis__Item__PrincipalGroup group = KLUIS__ITEM__PRINCIPAL_GROUP__INIT;
     struct kl_changes *changes = NULL;
     char id[KL_UUID_LEN + 1];
-    enum kl_status st = kl_call_needs_level(call, KL_LEVEL_13);
+    enum kl_status st;
 
     (void)snprintf(call->subject, sizeof call->subject, "%s", req->name);
-    st = st == KL_OK ? check_create(call, req) : st;
+    st = check_create(call, req);
     st = st == KL_OK ? kl_uuid_derive("kluis group", kl_bytes_of(call->request_id, KL_ID_LEN), id)
                      : st;
     group.id = id;

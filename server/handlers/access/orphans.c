@@ -130,10 +130,7 @@ static enum kl_status plan_record_only(struct kl_call *call, struct kl_plan *pla
                : kl_plan_metadata_changes(call, r->record_only, plan);
 }
 
-/*
- * Asks the next Raft group whether it has a live vault in the resource group. A leader of an
- * earlier release cannot answer that; the gateway's own check is then the only one.
- */
+/* Asks the next Raft group whether it has a live vault in the resource group. */
 static enum kl_status ask_next(struct kl_call *call, enum kl_status status, struct kl_bytes result,
                                struct kl_plan *plan)
 {
@@ -145,7 +142,7 @@ static enum kl_status ask_next(struct kl_call *call, enum kl_status status, stru
     if (status == KL_OK) {
         return plan_record_only(call, plan);
     }
-    if (status != KL_VAULT_NOT_FOUND && status != KL_INVALID_ARGUMENT) {
+    if (status != KL_VAULT_NOT_FOUND) {
         return status;
     }
     r->asked = kl_node_group_after(call->node, r->asked);

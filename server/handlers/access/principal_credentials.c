@@ -6,7 +6,6 @@
 
 #include "common/leaf.h"
 #include "server/auth/credentials.h"
-#include "server/core/level.h"
 #include "server/crypto/x509/certificate.h"
 #include "server/identity/cluster_key.h"
 
@@ -54,8 +53,7 @@ enum kl_status kl_credential_message(struct kl_arena *arena, const Kluis__Item__
  *
  * A client secret is derived from a random seed that is deleted after a few minutes. The seed is
  * stored by its own log entry, before the credential: two attempts of one request may be planned
- * concurrently, and both must return the secret that is stored. Below feature level 12 a retry may
- * reach an older release, so the secret is derived from the digest key, as that release does.
+ * concurrently, and both must return the secret that is stored.
  */
 
 /* Writes the name under which this request's seed is stored. The name depends on the caller,
@@ -110,7 +108,6 @@ static enum kl_status check_repetition(struct kl_call *call, const char *princip
     const Kluis__Item__Principal *p;
     bool exists = false;
     bool same = false;
-    uint32_t level = KL_LEVEL_1;
     struct kl_metadata_entry e;
     enum kl_status st = kl_read_metadata(call, KL_ITEM_PRINCIPAL, principal_id, &e);
 
@@ -121,9 +118,8 @@ static enum kl_status check_repetition(struct kl_call *call, const char *princip
             same = kl_secret_digest_eq(kl_pb_view(p->credentials[i]->verifier), made->digest);
         }
     }
-    st = st == KL_OK ? kl_call_level(call, &level) : st;
-    made->needs_seed = level >= KL_LEVEL_12 && !seeded && !done;
-    if (st == KL_OK && (exists ? !(same && done) : done && !seeded && level >= KL_LEVEL_12)) {
+    made->needs_seed = !seeded && !done;
+    if (st == KL_OK && (exists ? !(same && done) : done && !seeded)) {
         return kl_call_field(
             call, KL_ALREADY_EXISTS, "request_id",
             "this request was already applied, and its client secret cannot be shown "

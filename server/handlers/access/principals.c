@@ -246,7 +246,7 @@ static enum kl_status make_password(struct kl_call *call, const char *password,
     enum kl_status st = compose_password(call, password, &composed);
 
     st = st == KL_OK ? kl_call_level(call, &level) : st;
-    /* A node of an earlier release checks a login's password only as it is given. */
+    /* A node of release 0.19 checks a login's password only as it is given. */
     if (st == KL_OK && level < KL_LEVEL_20 &&
         (composed.len != strlen(password) ||
          CRYPTO_memcmp(composed.bytes, password, composed.len) != 0)) {
@@ -256,7 +256,6 @@ static enum kl_status make_password(struct kl_call *call, const char *password,
             "spaces or decomposed accents could not be typed; type it instead of pasting it");
     }
     st = st == KL_OK ? call->entropy->fill(call->entropy->ctx, salt, sizeof salt) : st;
-    st = st == KL_OK && kl_fips_only() ? kl_call_needs_level(call, KL_LEVEL_19) : st;
     st = st == KL_OK ? kl_password_hash(salt, kl_bytes_of(composed.bytes, composed.len), verifier)
                      : st;
     kl_wipe(&composed, sizeof composed);
@@ -565,15 +564,13 @@ static enum kl_status end_withdrawn_tokens(struct kl_call *call,
                                            const Kluis__Item__Principal *old,
                                            Kluis__Item__Principal *now)
 {
-    uint32_t level = KL_LEVEL_1;
-    enum kl_status st = kl_call_level(call, &level);
-    /* Enabling counts too, because earlier releases disabled a user and kept its tokens. */
-    const bool ends_all = level >= KL_LEVEL_18 && old->kind == KL_PRINCIPAL_USER &&
+    /* Enabling counts too, because a user that was disabled below feature level 18 has kept its
+     * tokens. */
+    const bool ends_all = old->kind == KL_PRINCIPAL_USER &&
                           (now->disabled != old->disabled || req->password[0] != '\0');
+    const enum kl_status st =
+        kl_note_removed_credentials(call, old, req->keep_tokens || ends_all, now);
 
-    if (st == KL_OK) {
-        st = kl_note_removed_credentials(call, old, req->keep_tokens || ends_all, now);
-    }
     return st == KL_OK && ends_all ? kl_end_all_tokens(call, now) : st;
 }
 

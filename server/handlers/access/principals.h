@@ -25,12 +25,12 @@ KL_MUST_USE enum kl_status kl_principal_of(struct kl_call *call, const char *fie
                                            struct kl_metadata_entry *out);
 
 /* Records in `now` which credentials of `old` it lacks, and ends their tokens unless `keep_tokens`
- * is set. Ending tokens fails below feature level 18. */
+ * is set. */
 KL_MUST_USE enum kl_status kl_note_removed_credentials(struct kl_call *call,
                                                        const Kluis__Item__Principal *old,
                                                        bool keep_tokens,
                                                        Kluis__Item__Principal *now);
-/* Ends every token that the principal has obtained so far. It fails below feature level 18. */
+/* Ends every token that the principal has obtained so far. */
 KL_MUST_USE enum kl_status kl_end_all_tokens(struct kl_call *call, Kluis__Item__Principal *p);
 /* Adds the deletion of the item that maps a federated credential to its principal. */
 KL_MUST_USE enum kl_status kl_drop_federated_name(struct kl_call *call, struct kl_changes *changes,

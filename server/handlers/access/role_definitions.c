@@ -1,6 +1,5 @@
 /* Lists, creates, updates and deletes role definitions: Azure's built-in roles and custom roles. */
 #include "server/auth/exclusions.h"
-#include "server/core/level.h"
 #include "server/handlers/access/principals.h"
 #include "server/handlers/access/roles.h"
 
@@ -111,7 +110,7 @@ static enum kl_status check_assignable(struct kl_call *call, const Kluis__Item__
             call, KL_INVALID_ARGUMENT, "scope",
             "the scope must be one of the role's assignableScopes, or below one of them");
     }
-    return kl_role_newer_exclusion(&role) == NULL ? KL_OK : kl_call_needs_level(call, KL_LEVEL_12);
+    return KL_OK;
 }
 
 enum kl_status kl_role_find_assignable(struct kl_call *call, const char *who,
@@ -122,8 +121,8 @@ enum kl_status kl_role_find_assignable(struct kl_call *call, const char *who,
     struct kl_metadata_entry e = {NULL, NULL};
     enum kl_status st = KL_OK;
 
-    /* Earlier releases lack the built-in role that has a condition and allowed custom roles with
-     * its name, so look for those too. */
+    /* A custom role that was stored below feature level 12 may have the name of the built-in role
+     * with a condition. */
     if (built_in == NULL || built_in->condition != NULL) {
         st = kl_item_scan(&call->read->view, kl_metadata_id(), KL_ITEM_ROLE, "", visit_name, &s);
     }
@@ -134,7 +133,7 @@ enum kl_status kl_role_find_assignable(struct kl_call *call, const char *who,
                 call, KL_INVALID_ARGUMENT, "role",
                 "a built-in role and a custom role both have this name; give the id of the role");
         }
-        return built_in->condition == NULL ? KL_OK : kl_call_needs_level(call, KL_LEVEL_12);
+        return KL_OK;
     }
     st = st == KL_OK ? kl_read_metadata(call, KL_ITEM_ROLE, s.id[0] == '\0' ? who : s.id, &e) : st;
     if (st == KL_OK && e.value == NULL) {
@@ -288,16 +287,13 @@ static bool visit_outside(void *arg, const void *value, const Kluis__Store__Item
     return !o->found;
 }
 
-/* Checks that the role, as it would be stored, means the same on every node and fits its
- * assignments. */
+/* Checks that the role, as it would be stored, has an effect and fits its assignments. */
 static enum kl_status check_stored(struct kl_call *call, const struct kl_role *role)
 {
     struct scope_search o = {role, false};
-    struct kl_role exact = *role;
     enum kl_status st = KL_OK;
 
-    exact.coarse = false;
-    if (!kl_role_allows_something(&exact)) {
+    if (!kl_role_allows_something(role)) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "role.actions",
                              "the role must allow at least one action that kluis supports, such as "
                              "Microsoft.KeyVault/vaults/read");
@@ -310,16 +306,7 @@ static enum kl_status check_stored(struct kl_call *call, const struct kl_role *r
                 "never excludes; move it to notDataActions, or remove it");
         }
     }
-    /* Require feature level 12 if older nodes would ignore the role's scopes or exclusions, or
-     * would know none of its actions. */
-    if (role->scopes_n != 0 || kl_role_newer_exclusion(role) != NULL ||
-        !kl_role_allows_something(role)) {
-        st = kl_call_needs_level(call, KL_LEVEL_12);
-    }
-    if (st == KL_OK && kl_role_names_cluster_backup(role)) {
-        st = kl_call_needs_level(call, KL_LEVEL_18);
-    }
-    if (st == KL_OK && role->scopes_n != 0) {
+    if (role->scopes_n != 0) {
         st = kl_assignment_scan(call->read, KL_ASSIGNMENT_ROLE, role->id, visit_outside, &o);
     }
     return st == KL_OK && o.found
@@ -329,12 +316,10 @@ static enum kl_status check_stored(struct kl_call *call, const struct kl_role *r
                : st;
 }
 
-/* Gives `value` the scopes of the request. A request without scopes keeps the stored ones, because
- * clients of earlier releases cannot send any. "/" is stored as no scopes; from level 12 on, only
- * if it is the only one. */
+/* Gives `value` the scopes of the request. A request without scopes keeps the stored ones. "/"
+ * alone is stored as no scopes. */
 static void take_scopes(const Kluis__V1__RoleDefinition *role,
-                        const Kluis__Item__RoleDefinition *old, uint32_t level,
-                        Kluis__Item__RoleDefinition *value)
+                        const Kluis__Item__RoleDefinition *old, Kluis__Item__RoleDefinition *value)
 {
     const bool keep = role->n_assignable_scopes == 0 && old != NULL;
     struct kl_role taken;
@@ -342,7 +327,7 @@ static void take_scopes(const Kluis__V1__RoleDefinition *role,
     value->assignable_scopes = keep ? old->assignable_scopes : role->assignable_scopes;
     value->n_assignable_scopes = keep ? old->n_assignable_scopes : role->n_assignable_scopes;
     taken = kl_custom_role(value);
-    if (!kl_role_is_scoped(&taken) && (level < KL_LEVEL_12 || taken.scopes_n == 1)) {
+    if (!kl_role_is_scoped(&taken) && taken.scopes_n == 1) {
         value->n_assignable_scopes = 0;
     }
 }
@@ -399,7 +384,6 @@ enum kl_status kl_plan_role_set_definition(struct kl_call *call, struct kl_plan 
     struct kl_metadata_entry old = {NULL, NULL};
     Kluis__V1__RoleDefinition *shown = NULL;
     char id[KL_UUID_LEN + 1];
-    uint32_t level = KL_LEVEL_1;
     struct kl_role kept;
     enum kl_status st =
         req->new_id[0] != '\0'
@@ -411,8 +395,7 @@ enum kl_status kl_plan_role_set_definition(struct kl_call *call, struct kl_plan 
     if (st == KL_OK && role->id[0] != '\0') {
         st = read_custom_role(call, role->id, id, &old);
     }
-    st = st == KL_OK ? kl_call_level(call, &level) : st;
-    value.exact_actions = level >= KL_LEVEL_12;
+    value.exact_actions = true;
     value.id = id;
     value.name = role->name;
     value.description = role->description;
@@ -424,7 +407,7 @@ enum kl_status kl_plan_role_set_definition(struct kl_call *call, struct kl_plan 
     value.n_data_actions = role->n_data_actions;
     value.not_data_actions = role->not_data_actions;
     value.n_not_data_actions = role->n_not_data_actions;
-    take_scopes(role, old.value, level, &value);
+    take_scopes(role, old.value, &value);
     kept = kl_custom_role(&value);
     st = st == KL_OK ? check_stored(call, &kept) : st;
     if (st != KL_OK) {

@@ -5,7 +5,6 @@
  */
 #include "server/handlers/access/principals.h"
 
-#include "server/core/level.h"
 #include "server/identity/cluster_key.h"
 
 #include <stdio.h>
@@ -135,18 +134,14 @@ static bool visit_older(void *arg, const Kluis__Store__ItemRecord *record)
     return true;
 }
 
-/* Invalidates refresh tokens and authorization codes by replacing their key. Older releases store
- * the new key but do not use it. */
+/* Invalidates refresh tokens and authorization codes by replacing their key. */
 static enum kl_status revoke_tickets(struct kl_call *call, struct kl_changes *changes)
 {
     Kluis__V1__RotateKeyResponse *r = (void *)call->response;
-    uint32_t level = KL_LEVEL_1;
-    const enum kl_status st = kl_call_level(call, &level);
 
-    r->refresh_tokens_ended = level >= KL_LEVEL_12;
-    return st == KL_OK ? kl_ticket_key_replace(&call->read->view, changes, call->keyring,
-                                               call->entropy, call->time_ms)
-                       : st;
+    r->refresh_tokens_ended = true;
+    return kl_ticket_key_replace(&call->read->view, changes, call->keyring, call->entropy,
+                                 call->time_ms);
 }
 
 enum kl_status kl_plan_identity_rotate_key(struct kl_call *call, struct kl_plan *plan)

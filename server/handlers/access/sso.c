@@ -161,9 +161,8 @@ enum kl_status kl_plan_identity_sign_on_begin(struct kl_call *call, struct kl_pl
     struct kl_metadata_entry device = {NULL, NULL};
     struct kl_changes *changes = NULL;
     struct kl_login l;
-    enum kl_status st = kl_call_needs_level(call, KL_LEVEL_13);
+    enum kl_status st = check_begin(call, req);
 
-    st = st == KL_OK ? check_begin(call, req) : st;
     st = st == KL_OK ? kl_login_begin(call, &l, &changes) : st;
     request.provider = req->provider;
     request.callback = req->callback;

@@ -227,9 +227,7 @@ static enum kl_status check_issuer(struct kl_call *call, const Kluis__V1__Truste
     if (st == KL_OK && i->controls_addresses) {
         return kl_call_needs_level(call, KL_LEVEL_20);
     }
-    return st == KL_OK && (is_fetched(i) || i->groups_claim[0] != '\0')
-               ? kl_call_needs_level(call, KL_LEVEL_13)
-               : st;
+    return st;
 }
 
 struct clash {

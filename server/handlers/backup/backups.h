@@ -102,9 +102,6 @@ KL_MUST_USE enum kl_status kl_restore_plan_settings(struct kl_call *call,
 KL_MUST_USE enum kl_status kl_object_restore(struct kl_call *call,
                                              const Kluis__V1__SecretRestoreRequest *req,
                                              bool check_only, struct kl_plan *plan);
-/* Returns the feature level that a version and an object's policies need. Either may be NULL. */
-uint32_t kl_object_restore_level(Kluis__Store__VersionMeta *meta,
-                                 const Kluis__Store__ObjectRecord *policies);
 
 /* ---- item_secret.c: the password of an issuer, and the private key of a signing request ---- */
 

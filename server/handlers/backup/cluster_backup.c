@@ -78,7 +78,7 @@ static enum kl_status fill(struct page *p, struct kl_buf *parts, bool *last)
 
         kl_buf_clear(&p->plain);
         p->full = false;
-        st = p->place.number == 0 ? kl_backup_put_settings(p->call, &p->read.view, &p->plain) : st;
+        st = p->place.number == 0 ? kl_backup_put_settings(p->call, &p->plain) : st;
         st = st == KL_OK ? p->read.view.scan(p->read.view.ctx, kl_key_bytes(&from), end, add, p)
                          : st;
         st = st == KL_OK ? p->st : st;
@@ -282,8 +282,9 @@ enum kl_status kl_plan_cluster_backup_begin(struct kl_call *call, struct kl_plan
     if (kl_group_pins(call->group) >= KL_PINS_MAX) {
         return kl_backup_make_room(call, "group", plan);
     }
-    /* A pin that is released again must not be remembered under the request id. */
-    return kl_backup_plan_pin(call, KL_PIN_CREATE, req->id.data, kl_backup_may_meet_move(call),
+    /* A vault group's pin is released again if it meets a move, so it must not be remembered under
+     * the request id. */
+    return kl_backup_plan_pin(call, KL_PIN_CREATE, req->id.data, kl_group_id(call->group) != 0,
                               begun, plan);
 }
 

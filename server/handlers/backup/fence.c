@@ -3,7 +3,6 @@
 
 #include "common/alloc.h"
 #include "server/core/backup_fence.h"
-#include "server/core/level.h"
 #include "server/core/move/move.h"
 #include "server/handlers/backup/backups.h"
 
@@ -17,8 +16,8 @@ enum { RECENT_MOVE_MS = 600000 };
 
 /* ---- the metadata group ---- */
 
-/* Appends a ClusterHead as further fields of the packed keyring. Released clients compare those bytes
- * before and after the backup, and store them, so they handle the fence without knowing it. */
+/* Appends a ClusterHead as further fields of the packed keyring. Clients compare those bytes before
+ * and after the backup, and store them, so they handle the fence without knowing it. */
 static enum kl_status append_fence(struct kl_arena *arena, struct kl_bytes fence,
                                    uint64_t last_move_epoch, ProtobufCBinaryData *keyring)
 {
@@ -92,23 +91,21 @@ enum kl_status kl_backup_add_fence(struct kl_arena *arena, const struct kl_view 
     Kluis__Store__TopologyRecord *topology = NULL;
     Kluis__Store__MovesRecord *moves = NULL;
     uint8_t bytes[KL_BACKUP_FENCE_MAX];
-    uint32_t level = 0;
     enum kl_status st = kl_core_topology(pinned, &topology);
 
     if (st == KL_NOT_FOUND) {
         /* The topology is about to be stored, which changes the fence as a move does. */
-        r->moving = kl_core_level(pinned, &level) == KL_OK && level >= KL_LEVEL_14;
+        r->moving = true;
         return KL_OK;
     }
     st = st == KL_OK ? kl_arena_adopt(arena, topology) : st;
-    st = st == KL_OK ? kl_core_level(pinned, &level) : st;
     st = st == KL_OK ? kl_core_moves(pinned, &moves) : st;
     st = st == KL_OK ? kl_arena_adopt(arena, moves) : st;
     if (st == KL_OK) {
         const struct kl_bytes fence = kl_bytes_of(bytes, kl_backup_fence(topology, moves, bytes));
 
         r->moving = is_moving(arena, pinned, topology, moves);
-        st = append_fence(arena, fence, level >= KL_LEVEL_18 ? moves->last_epoch : 0, &r->keyring);
+        st = append_fence(arena, fence, moves->last_epoch, &r->keyring);
         st = st == KL_OK ? list_groups(arena, fence, &r->groups, &r->n_groups) : st;
     }
     return st;
@@ -157,14 +154,6 @@ static bool check_finished(void *arg, struct kl_bytes key, struct kl_bytes value
 static struct kl_group *metadata_of(const struct kl_call *call)
 {
     return call->node->group == NULL ? NULL : call->node->group(call->node->ctx, 0);
-}
-
-bool kl_backup_may_meet_move(const struct kl_call *call)
-{
-    uint32_t level = 0;
-
-    return kl_group_id(call->group) != 0 && kl_core_level(&call->read->view, &level) == KL_OK &&
-           level >= KL_LEVEL_14;
 }
 
 enum kl_status kl_backup_check_moves(const struct kl_call *call, const struct kl_view *pinned,

@@ -10,9 +10,6 @@
 KL_MUST_USE enum kl_status kl_backup_add_fence(struct kl_arena *arena, const struct kl_view *pinned,
                                                Kluis__V1__ClusterBackupBeginResponse *response);
 
-/* Returns true if the call's group is a vault group whose feature level allows it to take part in
- * a move. */
-bool kl_backup_may_meet_move(const struct kl_call *call);
 /* Checks the pinned state of a vault group, taken at time_ms. Returns KL_CHANGED if a move in it has
  * passed its switch without the metadata group having recorded that, because the fence would not
  * show that move. */

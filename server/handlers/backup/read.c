@@ -388,7 +388,6 @@ enum kl_status kl_plan_backup_end(struct kl_call *call, struct kl_plan *plan)
     Kluis__Store__VaultRecord *vault = NULL;
     struct kl_archive *archive = NULL;
     const bool cancelled = req->cancelled_head.len != 0;
-    uint32_t level = KL_LEVEL_1;
     enum kl_status st =
         kl_backup_open(call, cancelled ? req->cancelled_head : req->head, NULL, NULL, &archive);
 
@@ -410,9 +409,6 @@ enum kl_status kl_plan_backup_end(struct kl_call *call, struct kl_plan *plan)
         op.vault = vault->name;
         op.vault_id = vault->vault_id;
         op.backup_ms = kl_archive_head(archive)->time_ms;
-        st = kl_call_level(call, &level);
-    }
-    if (level >= KL_LEVEL_18) {
         op.key_id = kl_pb_data(kl_bytes_of(req->head.data + KL_ARCHIVE_AT_KEY_ID, KL_ID_LEN));
         op.scheduled = call->by_schedule;
     }

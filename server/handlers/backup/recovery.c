@@ -186,24 +186,18 @@ static enum kl_status recorded(struct kl_call *call, enum kl_status status, stru
 }
 
 /* Plans to record that the backup key has been saved outside the cluster. The record names the key
- * and the seal, so it does not apply to a newer key from a concurrent rotation. Below feature level
- * 11 nothing is recorded. */
+ * and the seal, so it does not apply to a newer key from a concurrent rotation. */
 static enum kl_status record_saved(struct kl_call *call, ProtobufCBinaryData state,
                                    struct kl_plan *plan)
 {
     Kluis__Item__SavedKey saved = KLUIS__ITEM__SAVED_KEY__INIT;
     struct kl_changes *changes = NULL;
-    uint32_t level = 0;
-    enum kl_status st = kl_call_level(call, &level);
+    enum kl_status st = kl_call_changes(call, &changes);
 
-    if (st != KL_OK || level < KL_LEVEL_11) {
-        return st;
-    }
-    saved.state = state;
-    st = kl_call_changes(call, &changes);
     if (st != KL_OK) {
         return st;
     }
+    saved.state = state;
     kl_changes_set(changes, KL_ITEM_SAVED_KEY, SAVED_KEY_NAME, &saved.base);
     st = kl_propose_changes(call, changes, true, recorded, plan);
     plan->copy = KL_COPY_CHANGE;

@@ -15,7 +15,7 @@ KL_MUST_USE enum kl_status kl_backup_key_check(struct kl_call *call,
                                                Kluis__V1__RecoveryExportResponse *export);
 /* Checks like kl_backup_key_check(), and finds the key that a new backup carries: a recovery file
  * of KL_CARRIED_KEY_LEN bytes in the call's arena. *out is NULL below feature level 20, because a
- * node of an earlier release could not restore such a backup. */
+ * node of release 0.19 could not restore such a backup. */
 KL_MUST_USE enum kl_status kl_backup_key_to_carry(struct kl_call *call, const uint8_t **out);
 /* Returns the static text that explains why a backup was refused with this status. */
 const char *kl_backup_refusal(enum kl_status status);

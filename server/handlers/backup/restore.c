@@ -256,8 +256,7 @@ enum kl_status kl_restore_check_protection(struct kl_call *call,
     if (kl_firewall_is_closed(source->firewall) && !kl_firewall_is_closed(target->firewall)) {
         return kl_call_field(call, KL_NOT_ALLOWED, "vault",
                              "the backup is of a vault with a firewall, and this one admits every "
-                             "address: set its default action to Deny, or give a new name to a "
-                             "current kluis command");
+                             "address: set its default action to Deny, or give a new name");
     }
     if (!scratch && source->purge_protection && !target->purge_protection) {
         return kl_call_field(call, KL_NOT_ALLOWED, "vault",
@@ -292,6 +291,7 @@ enum kl_status kl_restore_refuse_namesake(struct kl_call *call,
                             target->name, target->resource_group);
 }
 
+/* Compares two authors. A vault that was created below feature level 12 has none. */
 static bool is_same_author(const Kluis__Store__Author *a, const Kluis__Store__Author *b)
 {
     return a == NULL || b == NULL ? a == b : a->user == b->user && strcmp(a->name, b->name) == 0;
@@ -303,19 +303,13 @@ static enum kl_status check_owner(struct kl_call *call, const Kluis__Store__Vaul
                                   const Kluis__Store__VaultRecord *target)
 {
     const Kluis__V1__BackupRestoreRequest *req = (const void *)call->request;
-    Kluis__Store__Author author;
-    Kluis__Store__Author *caller = NULL;
-    enum kl_status st;
+    const Kluis__Store__Author caller = kl_written_author(call);
 
     if (!req->name_from_backup || kl_restore_is_original(source, target)) {
         return KL_OK;
     }
-    st = kl_written_author(call, &author, &caller);
-    if (st != KL_OK) {
-        return st;
-    }
     return strcasecmp(source->resource_group, target->resource_group) == 0 &&
-                   (is_same_author(target->created_by, caller) ||
+                   (is_same_author(target->created_by, &caller) ||
                     is_same_author(target->created_by, source->created_by))
                ? KL_OK
                : kl_restore_refuse_namesake(call, target);
@@ -324,7 +318,7 @@ static enum kl_status check_owner(struct kl_call *call, const Kluis__Store__Vaul
 /*
  * Refuses a target vault that is less protected than the vault in the backup. The target keeps its
  * own settings. Purge protection and approvals are never lowered, so checking them once is enough.
- * RBAC can be turned off, so from level 12 on apply checks it again when the restore ends.
+ * RBAC can be turned off, so apply checks it again when the restore ends.
  *
  * The scratch vault that the client library creates for a restore rehearsal is purged afterwards.
  * It is therefore exempt from the purge checks, but not from those of RBAC and the firewall.
@@ -334,22 +328,14 @@ static enum kl_status check_protection(struct kl_call *call,
 {
     struct restore *r = call->state;
     const Kluis__Store__VaultRecord *target = r->vault;
-    uint32_t level = 0;
     enum kl_status st;
 
     if (source == NULL) {
         return malformed(call, "the vault's settings are missing from the backup");
     }
-    if (source->role_based && !target->role_based && kl_restore_is_rehearsal(target)) {
-        return kl_call_field(call, KL_NOT_ALLOWED, "vault",
-                             "the backup is of a vault that uses RBAC, and earlier releases "
-                             "rehearse in a vault that does not: upgrade the kluis command");
-    }
     st = check_owner(call, source, target);
-    st = st == KL_OK ? kl_restore_check_protection(call, source, target, is_scratch(target)) : st;
-    st = st == KL_OK ? kl_call_level(call, &level) : st;
-    r->op.needs_roles = source->role_based && level >= KL_LEVEL_12;
-    return st;
+    r->op.needs_roles = source->role_based;
+    return st == KL_OK ? kl_restore_check_protection(call, source, target, is_scratch(target)) : st;
 }
 
 static enum kl_status take_piece(struct kl_call *call, const Kluis__Archive__Piece *piece)

@@ -46,12 +46,22 @@ static enum kl_status take_settings(struct extraction *x, const Kluis__Archive__
     return st;
 }
 
-/* Checks that the cluster's feature level can store a version or an object's policies. A proposal
- * checks this too, but a call with check_only makes none. */
+/* Checks that the cluster can store a version or an object's policies, which may come from a later
+ * release. Either may be NULL. A proposal checks this too, but check_only makes none. */
 static enum kl_status check_level(struct kl_call *call, Kluis__Store__VersionMeta *meta,
                                   const Kluis__Store__ObjectRecord *policies)
 {
-    return kl_call_needs_level(call, kl_object_restore_level(meta, policies));
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__ObjectSet op = KLUIS__LOG__OBJECT_SET__INIT;
+    Kluis__Store__VersionRecord version = KLUIS__STORE__VERSION_RECORD__INIT;
+
+    version.meta = meta;
+    op.version = &version;
+    op.lifetime = policies == NULL ? NULL : policies->lifetime;
+    op.certificate = policies == NULL ? NULL : policies->certificate;
+    command.op_case = KLUIS__LOG__COMMAND__OP_OBJECT_SET;
+    command.object_set = &op;
+    return kl_call_may_propose(call, &command);
 }
 
 static enum kl_status put_policies(struct extraction *x, const Kluis__Store__ObjectRecord *record)
@@ -77,7 +87,8 @@ static enum kl_status begin_blob(struct extraction *x, const Kluis__Archive__Obj
     const struct kl_archive_head *from = kl_archive_head(x->archive);
     const Kluis__Store__ObjectRecord *record = object->record;
     struct kl_blob_head head = {.kind = object->kind,
-                                .format = object->kind == KL_KIND_SECRET ? 1 : 2,
+                                .format = object->kind == KL_KIND_SECRET ? KL_BLOB_PLAIN
+                                                                         : KL_BLOB_WITH_POLICIES,
                                 .applied_index = from->index,
                                 .cluster_tag = from->cluster_tag,
                                 .vault_tag = kl_vault_tag(from->vault)};

@@ -107,8 +107,6 @@ static void make_new(Kluis__Store__VaultRecord *v, const Kluis__Store__VaultReco
     v->created_by = v->updated_by = fresh->created_by;
     v->created_ms = v->updated_ms = v->backup_due_ms = v->backup_failed_ms = 0;
     v->backup_failure = fresh->backup_failure;
-    /* Below feature level 12 there is no author, and no place for these properties either. */
-    v->n_written = fresh->created_by == NULL ? 0 : v->n_written;
 }
 
 static enum kl_status finish(struct kl_call *call, struct copy *c, struct kl_plan *plan)

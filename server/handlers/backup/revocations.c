@@ -5,9 +5,8 @@
  * its backups can still be restored. A call that fails in between leaves a revocation for an object
  * that still exists; it is listed, and the call can be repeated or the revocation lifted.
  *
- * From level 11 on, every group of the geography commits a RestoreFence between the two steps. A
- * restore that checked for revocations too early has then either finished, or is refused and checks
- * again.
+ * Every group of the geography commits a RestoreFence between the two steps. A restore that checked
+ * for revocations too early has then either finished, or is refused and checks again.
  */
 #include "server/handlers/backup/revocations.h"
 
@@ -369,7 +368,6 @@ enum kl_status kl_plan_internal_fence_restores(struct kl_call *call, struct kl_p
 
 struct purge {
     uint64_t deleted_ms;
-    bool fences; /* true if the feature level supports RestoreFence */
     /* id of the last group that was asked; 0 is the metadata group */
     uint16_t fenced;
     char id[KL_UUID_LEN + 1];
@@ -416,7 +414,7 @@ static enum kl_status revoked(struct kl_call *call, enum kl_status status, struc
                                           (unsigned)p->fenced,
                                           node->placement(node->ctx, p->fenced).home));
     }
-    for (uint16_t group = kl_node_group_after(node, p->fenced); p->fences && group != 0;
+    for (uint16_t group = kl_node_group_after(node, p->fenced); group != 0;
          group = kl_node_group_after(node, group)) {
         if (strcmp(node->placement(node->ctx, group).geography,
                    kl_call_placement(call).geography) == 0) {
@@ -457,7 +455,6 @@ static enum kl_status plan_revoke(struct kl_call *call, const struct kl_purge_of
     Kluis__Item__Revocation r = KLUIS__ITEM__REVOCATION__INIT;
     struct kl_bytes packed = {NULL, 0};
     struct purge *p = kl_arena_alloc(call->arena, sizeof *p);
-    uint32_t level = KL_LEVEL_1;
     enum kl_status st;
 
     if (p == NULL) {
@@ -465,9 +462,7 @@ static enum kl_status plan_revoke(struct kl_call *call, const struct kl_purge_of
     }
     call->state = p;
     p->deleted_ms = object->deleted_ms;
-    st = kl_call_level(call, &level);
-    p->fences = level >= KL_LEVEL_11;
-    st = st == KL_OK ? stem_of(&saved, p->id) : st;
+    st = stem_of(&saved, p->id);
     kl_hex_encode(of->id.ptr, (KL_UUID_LEN - STEM_LEN) / 2, p->id + STEM_LEN);
     st = st == KL_OK ? mark_all(&call->read->view, kl_key_versions_of(of->id), p) : st;
     st = st == KL_OK ? mark_all(&call->read->view, kl_key_versions_deleted_of(of->id), p) : st;
@@ -522,7 +517,6 @@ enum kl_status kl_plan_object_purge_with_backups(struct kl_call *call, struct kl
     struct kl_buf stored = KL_BUF(KL_RECORD_MAX);
     enum kl_status st = kl_field_object(call, req->vault, req->name);
 
-    st = st == KL_OK ? kl_call_needs_level(call, KL_LEVEL_9) : st;
     if (st != KL_OK) {
         return st;
     }
@@ -555,7 +549,6 @@ enum kl_status kl_plan_internal_revoke_backups(struct kl_call *call, struct kl_p
     Kluis__Item__Revocation *now = kluis__item__revocation__unpack(
         &call->arena->allocator, req->revocation.len, req->revocation.data);
     struct kl_metadata_entry old = {NULL, NULL};
-    uint32_t level = KL_LEVEL_1;
     enum kl_status st;
 
     if (now == NULL) {
@@ -563,17 +556,10 @@ enum kl_status kl_plan_internal_revoke_backups(struct kl_call *call, struct kl_p
                              "the value must be a packed Revocation message");
     }
     st = kl_field_object(call, now->vault, now->name);
-    st = st == KL_OK ? kl_call_needs_level(call, KL_LEVEL_9) : st;
     st = st == KL_OK ? read_one(call, req->id, &old) : st;
-    st = st == KL_OK ? kl_call_level(call, &level) : st;
-    st = st == KL_OK && level >= KL_LEVEL_18 ? kl_cluster_tag(call->node, &now->cluster_tag) : st;
+    st = st == KL_OK ? kl_cluster_tag(call->node, &now->cluster_tag) : st;
     if (st != KL_OK) {
         return st;
-    }
-    /* Without a tag, the time must cover the later backups of a lost cluster, from whose old backup
-     * this one was restored. */
-    if (now->cluster_tag == 0 && call->calendar_ms > now->revoked_ms + KL_CLOCK_AGREE_MS) {
-        now->revoked_ms = call->calendar_ms;
     }
     if (old.value != NULL && value_of(&old)->revoked_ms > now->revoked_ms) {
         now = old.value; /* A delayed request must not replace a later revocation. */

@@ -26,19 +26,13 @@ static enum kl_status pack_settings(struct kl_call *call, struct kl_bytes *out)
     return kl_arena_pack(call->arena, &settings.base, out);
 }
 
-enum kl_status kl_backup_put_settings(struct kl_call *call, const struct kl_view *pinned,
-                                      struct kl_buf *plain)
+enum kl_status kl_backup_put_settings(struct kl_call *call, struct kl_buf *plain)
 {
     struct kl_bytes value = {NULL, 0};
-    uint32_t level = KL_LEVEL_1;
     enum kl_status st;
 
     if (kl_group_id(call->group) != 0 || call->node->shared_settings == NULL) {
         return KL_OK;
-    }
-    st = kl_core_level(pinned, &level);
-    if (st != KL_OK || level < KL_LEVEL_18) {
-        return st;
     }
     st = pack_settings(call, &value);
     return st == KL_OK ? kl_backup_add_record(plain, kl_bytes_str(KL_BACKUP_SETTINGS_KEY), value)

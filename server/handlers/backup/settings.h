@@ -4,9 +4,7 @@
 
 #include "server/handlers/parts.h"
 
-/* Appends Settings to the plaintext of a group's first part. Does nothing for a vault group, or if
- * `pinned` is below feature level 18, because an earlier release would restore it into the store. */
-KL_MUST_USE enum kl_status
-kl_backup_put_settings(struct kl_call *call, const struct kl_view *pinned, struct kl_buf *plain);
+/* Appends Settings to the plaintext of a group's first part. Does nothing for a vault group. */
+KL_MUST_USE enum kl_status kl_backup_put_settings(struct kl_call *call, struct kl_buf *plain);
 
 #endif

@@ -272,12 +272,8 @@ enum kl_status kl_issuing_guard_key(struct kl_call *call, struct kl_issuing *iss
 {
     const struct kl_arena_mark mark = kl_arena_mark(call->arena);
     Kluis__Store__ItemRecord *item = NULL;
-    uint32_t level = KL_LEVEL_1;
-    enum kl_status st = kl_call_level(call, &level);
+    enum kl_status st;
 
-    if (st != KL_OK || level < KL_LEVEL_17) {
-        return st;
-    }
     issuing->crls = (Kluis__Log__Guard__Item)KLUIS__LOG__GUARD__ITEM__INIT;
     issuing->crls.kind = KL_ITEM_CRL;
     issuing->crls.name = issuing->signer.ca;

@@ -74,7 +74,7 @@ KL_MUST_USE enum kl_status kl_issuing_begin(struct kl_call *call,
                                             const Kluis__Store__CertificatePolicy *policy,
                                             struct kl_issuing *out);
 /* Makes the version depend on the CA's revocation lists, so that a reused key is not certified if it
- * is revoked as compromised before the command is applied. Does nothing below feature level 17. */
+ * is revoked as compromised before the command is applied. */
 KL_MUST_USE enum kl_status kl_issuing_guard_key(struct kl_call *call, struct kl_issuing *issuing,
                                                 struct kl_version_new *out);
 /* Signs a certificate for the call's key, and fills the empty *chain with it and the CA's chain.

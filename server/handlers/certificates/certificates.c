@@ -350,15 +350,14 @@ enum kl_status kl_certificate_limit_key(struct kl_call *call,
     const uint32_t data = KL_KEY_ENCRYPT | KL_KEY_DECRYPT;
     Kluis__Store__VersionRecord *current = NULL;
     struct kl_certificate_facts facts;
-    uint32_t kept = 0, level = 0;
-    enum kl_status st = kl_call_level(call, &level);
+    uint32_t kept = 0;
+    enum kl_status st = kl_certificate_facts(kl_buf_bytes(&v->chain.der[0]), &facts);
 
-    st = st == KL_OK ? kl_certificate_facts(kl_buf_bytes(&v->chain.der[0]), &facts) : st;
     if (policy->authority) {
         v->key.operations = KL_KEY_VERIFY;
         return st;
     }
-    if (st != KL_OK || level < KL_LEVEL_12 || !facts.forbids_data) {
+    if (st != KL_OK || !facts.forbids_data) {
         return st;
     }
     if (object != NULL) {
@@ -584,9 +583,6 @@ static enum kl_status check_create(struct kl_call *call,
     if (st == KL_OK) {
         st = kl_field_tags(call, KL_TAGS_OF_SECRET, req->n_tags, req->tags);
     }
-    if (st == KL_OK) {
-        st = kl_call_needs_level(call, req->preserve_order ? KL_LEVEL_12 : KL_LEVEL_5);
-    }
     return st == KL_OK && kl_key_call(call) == NULL ? KL_NO_MEMORY : st;
 }
 
@@ -770,15 +766,14 @@ static enum kl_status import_policy(struct kl_call *call, struct import *i, bool
 /* Completes the policy from the imported certificate. A strict policy keeps the key that it asks
  * for, unless it names only the type of the imported key, or wants renewals to reuse that key. */
 static enum kl_status complete_policy(struct kl_call *call, const struct import *i,
-                                      const Kluis__V1__CertificatePolicy *asked, uint32_t level)
+                                      const Kluis__V1__CertificatePolicy *asked)
 {
     const Kluis__Store__KeyPart *imported = kl_pkey_public(kl_key_call(call)->key);
     struct kl_requested_policy *r = i->requested;
     char *curve_written = r->policy.curve_written;
     const bool sized = r->key.type == KL_KEY_EC ? asked->curve[0] != 0 : asked->key_size != 0;
-    const enum kl_status st =
-        kl_certificate_policy_complete(call->arena, kl_buf_bytes(&i->version.chain.der[0]),
-                                       imported, level >= KL_LEVEL_12, &r->policy);
+    const enum kl_status st = kl_certificate_policy_complete(
+        call->arena, kl_buf_bytes(&i->version.chain.der[0]), imported, &r->policy);
 
     if (asked->strict && !asked->reuse_key &&
         (sized || (asked->key_type[0] != 0 && r->key.type != imported->type))) {
@@ -798,13 +793,9 @@ enum kl_status kl_plan_certificate_import(struct kl_call *call, struct kl_plan *
     struct kl_flaw flaw = {.field = ""};
     struct kl_key_call *k = kl_key_call(call);
     bool pkcs12 = false;
-    uint32_t level = 0;
     enum kl_status st = k == NULL ? KL_NO_MEMORY : kl_field_object(call, req->vault, req->name);
 
     st = st == KL_OK ? kl_field_tags(call, KL_TAGS_OF_SECRET, req->n_tags, req->tags) : st;
-    st = st == KL_OK ? kl_call_needs_level(call, req->preserve_order ? KL_LEVEL_12 : KL_LEVEL_5)
-                     : st;
-    st = st == KL_OK ? kl_call_level(call, &level) : st;
     if (st == KL_OK) {
         st = kl_certificate_read(kl_pb_view(req->file), given ? req->password : NULL, &k->key,
                                  &i.version.chain, &pkcs12, &flaw);
@@ -822,7 +813,7 @@ enum kl_status kl_plan_certificate_import(struct kl_call *call, struct kl_plan *
     }
     st = st == KL_OK ? kl_certificate_check_values(call, &requested.policy) : st;
     requested.policy.preserve_order = i.version.chain.preserve = i.preserve_order;
-    st = st == KL_OK ? complete_policy(call, &i, &asked, level) : st;
+    st = st == KL_OK ? complete_policy(call, &i, &asked) : st;
     /* Validate the completed policy, because later versions are created from it. */
     if (st == KL_OK && given_policy(call) != NULL) {
         st = kl_call_flaw(call, kl_certificate_check(&requested.policy, &flaw), &flaw);

@@ -63,7 +63,6 @@ KL_MUST_USE enum kl_status kl_certificate_policy_add_names(struct kl_arena *aren
 KL_MUST_USE enum kl_status kl_certificate_policy_complete(struct kl_arena *arena,
                                                           struct kl_bytes der,
                                                           const Kluis__Store__KeyPart *key,
-                                                          bool level_12,
                                                           Kluis__Store__CertificatePolicy *policy);
 /* Returns true if the policy produces self-signed certificates. */
 bool kl_certificate_is_self(const Kluis__Store__CertificatePolicy *policy);
@@ -96,8 +95,8 @@ KL_MUST_USE enum kl_status kl_certificate_read_policies(struct kl_call *call,
                                                         const Kluis__Store__ObjectRecord **stored);
 
 /* Gives a policy that does not mention IP addresses or URIs those of the stored one, if its other
- * names are unchanged: older clients cannot send them back. The lists are borrowed from `object`,
- * which may be NULL. */
+ * names are unchanged: clients of Azure's earlier API versions cannot send them back. The lists are
+ * borrowed from `object`, which may be NULL. */
 void kl_certificate_inherit_names(const Kluis__Store__ObjectRecord *object,
                                   Kluis__Store__CertificatePolicy *policy);
 

@@ -640,20 +640,17 @@ static enum kl_status store(struct kl_inheritance *h, struct kl_bytes news, stru
 static enum kl_status end_search(struct kl_inheritance *h, struct kl_plan *plan, bool *planned)
 {
     struct kl_bytes news = {NULL, 0};
-    uint32_t level = KL_LEVEL_1;
     enum kl_status st = pack_news(h->set, &news);
 
     if (st == KL_OK && news.len != 0 && h->item_bytes + news.len > ITEM_BYTES_MAX) {
         drop_news(h->set, (h->item_bytes + news.len - ITEM_BYTES_MAX) / ENTRY_BYTES_MIN + 1);
         st = pack_news(h->set, &news);
     }
-    st = st == KL_OK ? kl_call_level(h->call, &level) : st;
     if (st == KL_OK && news.len != 0) {
         h->vault_bytes += news.len + (h->own == NULL ? h->item_bytes : 0);
         /* A CA that is going to be refused leaves nothing in the target. */
         *planned = (h->may_undo || (h->current->kept && !h->set->incomplete)) &&
-                   level >= KL_LEVEL_18 && h->item_bytes + news.len <= ITEM_BYTES_MAX &&
-                   h->vault_bytes <= VAULT_BYTES_MAX;
+                   h->item_bytes + news.len <= ITEM_BYTES_MAX && h->vault_bytes <= VAULT_BYTES_MAX;
         h->set->incomplete |= !*planned;
         st = *planned ? store(h, news, plan) : KL_OK;
     }

@@ -357,18 +357,13 @@ struct signature {
     struct kl_crl crl;
 };
 
-/* Chooses the entries that are in one of `lists`, or all entries. An entry that is in no list,
- * because its key is gone, belongs to the first. */
-static void choose_entries(const struct kl_crls *a, uint32_t lists, struct signature *s)
+static void copy_entries(const struct kl_crls *a, struct signature *s)
 {
-    s->crl.n = 0;
     for (size_t i = 0; i < a->revoked_n; i++) {
-        if (((a->revoked[i].lists == 0 ? 1 : a->revoked[i].lists) & lists) != 0) {
-            s->list.expires_s[s->crl.n] = a->revoked[i].expires_s;
-            s->entries[s->crl.n++] = a->revoked[i].entry;
-        }
+        s->list.expires_s[i] = a->revoked[i].expires_s;
+        s->entries[i] = a->revoked[i].entry;
     }
-    s->list.n_expires_s = s->crl.n;
+    s->list.n_expires_s = s->crl.n = a->revoked_n;
 }
 
 /* Appends s->list to the packed Crls in *value; protobuf joins the lists of adjacent messages. */
@@ -402,20 +397,15 @@ static enum kl_status add_variant(struct signature *s, const uint8_t *key_id, st
     return st;
 }
 
-/*
- * Signs a list with each key, and appends them to *value. Whole lists are stored while they fit
- * into the item, because every release reads them. Otherwise the entries are stored once. That
- * needs feature level 17, below which each list keeps only the entries that it had.
- */
+/* Signs a list with each key, and appends them to *value. Whole lists are stored while they fit
+ * into the item. Otherwise the entries are stored once. */
 static enum kl_status put_lists(const struct kl_crls *a, struct signature *s, struct kl_buf *value)
 {
-    const bool fit = a->revoked_n * a->keys_n <= KL_CRL_ENTRIES_MAX;
-    uint32_t level = KL_LEVEL_1;
-    enum kl_status st = kl_call_level(a->call, &level);
-    const bool once = !fit && level >= KL_LEVEL_17;
+    const bool once = a->revoked_n * a->keys_n > KL_CRL_ENTRIES_MAX;
+    enum kl_status st = KL_OK;
 
+    copy_entries(a, s);
     for (size_t i = 0; st == KL_OK && i < a->keys_n; i++) {
-        choose_entries(a, fit || once ? UINT32_MAX : UINT32_C(1) << i, s);
         s->der[i] = KL_BUF(KL_RECORD_MAX);
         st = sign(a, &a->keys[i], &s->crl, &s->der[i]);
         if (st == KL_OK && once && i != 0) {

@@ -414,8 +414,7 @@ static enum kl_status merge_authority(struct kl_call *call, const Kluis__V1__Iss
         to->dns_names = req->dns_names;
         to->n_dns_names = req->n_dns_names;
     }
-    st = kl_call_needs_level(call, KL_LEVEL_15);
-    st = st == KL_OK ? check_authority(call, to) : st;
+    st = check_authority(call, to);
     st = st == KL_OK ? kl_ca_permitted(call, vault, to->ca) : st;
     return st == KL_OK && req->ca[0] != 0 ? kl_ca_read(call, vault, to->ca, "ca", &ca) : st;
 }

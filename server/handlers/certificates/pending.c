@@ -7,7 +7,6 @@
  * A pending certificate appears as one disabled version, whose id the merged version keeps.
  * server/core/apply/pending.h describes how a deleted one is stored.
  */
-#include "server/core/level.h"
 #include "server/core/lifetime.h"
 #include "server/core/records/conditions.h"
 #include "server/handlers/certificates/authority.h"
@@ -469,9 +468,8 @@ static enum kl_status propose_delete(struct kl_call *call, struct kl_item *item,
     struct kl_buf sealed = KL_BUF(KL_SEALED_MAX);
     uint8_t object_id[KL_ID_LEN];
     struct view v;
-    enum kl_status st = kl_call_needs_level(call, KL_LEVEL_12);
+    enum kl_status st = kl_object_keep_vault(call);
 
-    st = st == KL_OK ? kl_object_keep_vault(call) : st;
     st = st == KL_OK ? view_of(call, item, &v) : st;
     st = st == KL_OK && v.meta.version_id.len != KL_ID_LEN ? KL_CORRUPT : st;
     st = st == KL_OK ? call->entropy->fill(call->entropy->ctx, object_id, sizeof object_id) : st;

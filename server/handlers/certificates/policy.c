@@ -201,32 +201,11 @@ static enum kl_status follow_stored(struct kl_call *call, bool wants_ca,
     return st;
 }
 
-/* Sets what feature level 12 added. Below it, a policy is stored as earlier releases store it. */
-static enum kl_status set_newer(struct kl_call *call, const Kluis__V1__CertificatePolicy *asked,
-                                bool wants_ca, Kluis__Store__CertificatePolicy *to)
-{
-    uint32_t level = 0;
-    enum kl_status st = KL_OK;
-
-    if (to->n_ip_addresses + to->n_uris != 0 ||
-        kl_certificate_subject_has_newer_type(to->subject)) {
-        st = kl_call_needs_level(call, KL_LEVEL_12);
-    }
-    st = st == KL_OK ? kl_call_level(call, &level) : st;
-    if (st != KL_OK || level < KL_LEVEL_12) {
-        /* KL_NOT_FOUND means that the group has not applied its first entry yet. */
-        return st == KL_NOT_FOUND ? KL_UNAVAILABLE : st;
-    }
-    keep_as_written(asked, to);
-    return follow_stored(call, wants_ca, to);
-}
-
 /* Checks the policy of a CA, or one that asks for a CA, and adds the key usages of a CA. */
 static enum kl_status set_authority(struct kl_call *call, struct kl_requested_policy *out)
 {
     Kluis__Store__CertificatePolicy *p = &out->policy;
     bool renews = false;
-    enum kl_status st;
 
     if (p->internal_issuer) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, KL_FIELD_CA, KL_LIMIT_NO_SUBORDINATE);
@@ -238,25 +217,24 @@ static enum kl_status set_authority(struct kl_call *call, struct kl_requested_po
         return kl_call_field(call, KL_INVALID_ARGUMENT, KL_FIELD_CA,
                              "the key of a CA cannot be exportable; set exportable to false");
     }
-    st = kl_call_needs_level(call, KL_LEVEL_15);
-    if (st == KL_OK && !p->authority) {
-        st = kl_call_field(call, KL_INVALID_ARGUMENT, KL_FIELD_CA,
-                           "an existing certificate cannot become a CA; choose a new name");
+    if (!p->authority) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, KL_FIELD_CA,
+                             "an existing certificate cannot become a CA; choose a new name");
     }
-    if (st == KL_OK && p->subject[strspn(p->subject, " ")] == '\0') {
-        st = kl_call_field(call, KL_INVALID_ARGUMENT, "subject",
-                           "a CA needs a subject, such as CN=Example CA");
+    if (p->subject[strspn(p->subject, " ")] == '\0') {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "subject",
+                             "a CA needs a subject, such as CN=Example CA");
     }
     for (size_t i = 0; i < out->lifetime.policy.n_actions; i++) {
         renews = renews || out->lifetime.actions[i].action == KL_LIFETIME_RENEW;
     }
-    if (st == KL_OK && renews && kl_certificate_is_self(p) && !p->reuse_key) {
-        st = kl_call_field(call, KL_INVALID_ARGUMENT, "actions",
-                           "AutoRenew would give the CA a new key that no client trusts; turn on "
-                           "reuse_key, or use EmailContacts");
+    if (renews && kl_certificate_is_self(p) && !p->reuse_key) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "actions",
+                             "AutoRenew would give the CA a new key that no client trusts; turn on "
+                             "reuse_key, or use EmailContacts");
     }
     p->key_usage |= KL_USAGES_OF_CA;
-    return st;
+    return KL_OK;
 }
 
 /* Compares two lists without regard to order, which some clients do not keep. */
@@ -323,7 +301,11 @@ enum kl_status kl_field_certificate(struct kl_call *call, const Kluis__V1__Certi
     st = st == KL_OK && asked->strict ? check_new_issuer(call, &out->policy) : st;
     st = st == KL_OK ? set_type(call, asked->content_type, &out->policy) : st;
     st = st == KL_OK ? set_usage(call, asked, &out->policy) : st;
-    st = st == KL_OK ? set_newer(call, asked, needs_name && asked->ca, &out->policy) : st;
+    if (st != KL_OK) {
+        return st;
+    }
+    keep_as_written(asked, &out->policy);
+    st = follow_stored(call, needs_name && asked->ca, &out->policy);
     st = st == KL_OK ? kl_issuer_admit(call, &out->policy) : st;
     st = st == KL_OK ? set_lifetime(call, asked, out) : st;
     if (st == KL_OK && needs_name && (asked->ca || out->policy.authority)) {
@@ -377,7 +359,7 @@ enum kl_status kl_certificate_read_policies(struct kl_call *call, struct kl_obje
 }
 
 /* Returns true if two policies have the same subject, DNS names, emails and UPNs. IP addresses and
- * URIs are ignored, because older clients do not send them. */
+ * URIs are ignored, because clients of Azure's earlier API versions do not send them. */
 static bool same_names(const Kluis__Store__CertificatePolicy *a,
                        const Kluis__Store__CertificatePolicy *b)
 {
@@ -555,7 +537,7 @@ enum kl_status kl_certificate_policy_add_names(struct kl_arena *arena, struct kl
 }
 
 enum kl_status kl_certificate_policy_complete(struct kl_arena *arena, struct kl_bytes der,
-                                              const Kluis__Store__KeyPart *key, bool level_12,
+                                              const Kluis__Store__KeyPart *key,
                                               Kluis__Store__CertificatePolicy *policy)
 {
     Kluis__Store__CertificatePolicy *copy = growable_copy(arena, policy);
@@ -567,7 +549,7 @@ enum kl_status kl_certificate_policy_complete(struct kl_arena *arena, struct kl_
     }
     /* kl_certificate_describe() may drop this string, which must still be freed with the copy. */
     curve_written = copy->curve_written;
-    st = kl_certificate_describe(der, key, level_12, copy);
+    st = kl_certificate_describe(der, key, copy);
     *policy = *copy;
     copy->curve_written = curve_written;
     return st;

@@ -379,13 +379,11 @@ static enum kl_status plan_lists(struct revocation *r, bool news, kl_then_fn the
     Kluis__Store__EventRecord event = event_of(r->crls.call, r);
     const bool new_key = r->revoked.entry.reason == KL_CRL_KEY_COMPROMISE &&
                          kl_crls_add_compromised(&r->crls, r->fingerprint);
-    uint32_t level = KL_LEVEL_1;
-    const enum kl_status st = kl_call_level(r->crls.call, &level);
 
-    if (st != KL_OK || (!news && !new_key && r->revoked.lists == kl_crls_all_lists(&r->crls))) {
-        return st;
+    if (!news && !new_key && r->revoked.lists == kl_crls_all_lists(&r->crls)) {
+        return KL_OK;
     }
-    return kl_crls_plan(&r->crls, news && level >= KL_LEVEL_17 ? &event : NULL, then, plan);
+    return kl_crls_plan(&r->crls, news ? &event : NULL, then, plan);
 }
 
 /*
@@ -446,7 +444,6 @@ enum kl_status kl_plan_certificate_revoke(struct kl_call *call, struct kl_plan *
     const struct kl_arena_mark mark = kl_arena_mark(call->arena);
 
     st = st == KL_OK ? check_revoke(call, &r.revoked.entry) : st;
-    st = st == KL_OK ? kl_call_needs_level(call, KL_LEVEL_15) : st;
     st = st == KL_OK ? kl_crls_read(&r.crls, req->vault, KL_WANT_LIVE) : st;
     if (st == KL_NOT_FOUND) {
         st = kl_call_field(call, st, "name",

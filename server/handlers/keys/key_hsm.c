@@ -40,7 +40,7 @@ enum kl_status kl_call_needs_hsm(struct kl_call *call)
                          call, KL_INVALID_ARGUMENT, "key_type",
                          "no token is configured for HSM keys (PKCS#11); use the key type "
                          "RSA, EC or oct, or configure an HSM"))
-               : kl_call_needs_level(call, KL_LEVEL_10);
+               : KL_OK;
 }
 
 enum kl_status kl_call_open_hsm_key(struct kl_call *call, const Kluis__Store__VaultRecord *vault,

@@ -107,8 +107,7 @@ static enum kl_status check_update(struct kl_call *call, const Kluis__V1__Secret
                                    "the operations of a key exchange key cannot be changed; it "
                                    "permits only import");
     }
-    op->operation_order =
-        kl_call_keeps_spelling(call) ? order_of(req->n_operations, req->operations) : 0;
+    op->operation_order = order_of(req->n_operations, req->operations);
     return kl_field_operations(call, key->type, req->n_operations, req->operations, 0,
                                &op->operations);
 }
@@ -285,10 +284,9 @@ static void limit_exchange_key(const struct kl_call *call, struct key_spec *spec
 
 /* Sets the order of the operations and the name of the curve in spec->part. They come from the
  * request, or else from the imported file or the version that is rotated. */
-static void set_spelling(struct kl_call *call, struct key_spec *spec, const struct kl_key_call *k)
+static void set_spelling(struct key_spec *spec, const struct kl_key_call *k)
 {
     static const Kluis__Store__KeyPart usual = KLUIS__STORE__KEY_PART__INIT;
-    const bool keeps = kl_call_keeps_spelling(call);
     const Kluis__Store__KeyPart *source = spec->current != NULL ? spec->current->meta->key
                                           : k->key != NULL      ? kl_pkey_public(k->key)
                                                                 : &usual;
@@ -297,8 +295,8 @@ static void set_spelling(struct kl_call *call, struct key_spec *spec, const stru
     const bool alias = source->curve_alias ||
                        (spec->curve != NULL && strcasecmp(spec->curve, KL_CURVE_ALIAS) == 0);
 
-    spec->part.operation_order = keeps ? order : 0;
-    spec->part.curve_alias = keeps && alias && spec->part.curve == KL_CURVE_P256K;
+    spec->part.operation_order = order;
+    spec->part.curve_alias = alias && spec->part.curve == KL_CURVE_P256K;
 }
 
 /* Copies the key type, tags and operations from the current version, for a rotation. */
@@ -453,7 +451,7 @@ static enum kl_status make_key(struct kl_call *call, void *arg,
         limit_exchange_key(call, spec);
     }
     spec->part.operations = operations;
-    set_spelling(call, spec, k);
+    set_spelling(spec, k);
     out->meta.attributes = &spec->attributes;
     out->meta.key = &spec->part;
     return KL_OK;
@@ -481,9 +479,6 @@ static enum kl_status check_spec(struct kl_call *call, const char *vault, const 
     }
     if (st == KL_OK) {
         st = kl_field_times(call, spec->not_before_s, spec->expires_s);
-    }
-    if (st == KL_OK) {
-        st = kl_call_needs_level(call, KL_LEVEL_5);
     }
     return st == KL_OK && kl_key_call(call) == NULL ? KL_NO_MEMORY : st;
 }
@@ -611,8 +606,6 @@ enum kl_status kl_plan_key_import(struct kl_call *call, struct kl_plan *plan)
     return plan_import(call, false, plan);
 }
 
-/* An HSM import has its own method because earlier releases would ignore a new request field and
- * store the key in software. */
 enum kl_status kl_plan_key_import_hsm(struct kl_call *call, struct kl_plan *plan)
 {
     return plan_import(call, true, plan);

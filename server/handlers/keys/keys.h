@@ -53,8 +53,7 @@ KL_MUST_USE enum kl_status kl_call_new_key(struct kl_call *call,
  * of a failure. */
 enum kl_status kl_call_hsm(struct kl_call *call, enum kl_status status,
                            const struct kl_hsm_key *key, const struct kl_flaw *flaw);
-/* Checks that HSM keys can be created: this node needs an HSM, and the group needs feature level
- * 10. */
+/* Checks that this node has an HSM in which it can create keys. */
 KL_MUST_USE enum kl_status kl_call_needs_hsm(struct kl_call *call);
 /* Opens the HSM key of a version. Zero *out first, and always release it with kl_hsm_key_end(). The
  * same rules apply to kl_call_transfer(). */

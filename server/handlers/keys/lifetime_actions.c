@@ -11,8 +11,8 @@
 enum { AGAIN_DAYS = 1, HOURS = 24, AHEAD_MAX_MS = 3 * KL_CLOCK_AGREE_MS };
 
 struct due {
-    /* The version is new, and is due only because the schedule is ahead of the calendar time. That
-     * lasts only below feature level 18, where it would renew the object in a loop. */
+    /* The version is new, and is due only because the schedule is ahead of the calendar time. Until
+     * the group's time is corrected, that would renew the object in a loop. */
     bool repeats;
     enum kl_lifetime_action action;
     bool request;  /* The notification stands for AutoRenew, which starts with a signing request. */
@@ -36,9 +36,8 @@ enum kl_status kl_plan_acted(struct kl_call *call, uint64_t again_ms,
     const Kluis__V1__ActRequest *req = (const void *)call->request;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__ObjectActed op = KLUIS__LOG__OBJECT_ACTED__INIT;
-    uint32_t level = KL_LEVEL_1;
 
-    if (failure != NULL && kl_call_level(call, &level) == KL_OK && level >= KL_LEVEL_17) {
+    if (failure != NULL) {
         op.failure = failure->text;
     }
     op.kind = req->kind;
@@ -60,7 +59,6 @@ static bool request_is_due(struct kl_call *call, const Kluis__Store__ObjectRecor
     Kluis__Store__ObjectRecord renewing = *object;
     Kluis__Store__LifetimePolicy only = KLUIS__STORE__LIFETIME_POLICY__INIT;
     enum kl_lifetime_action action;
-    uint32_t level = KL_LEVEL_1;
     uint64_t due_ms;
 
     for (size_t i = 0; object->lifetime != NULL && i < object->lifetime->n_actions; i++) {
@@ -71,8 +69,7 @@ static bool request_is_due(struct kl_call *call, const Kluis__Store__ObjectRecor
     }
     renewing.lifetime = &only;
     due_ms = kl_lifetime_due(&renewing, current, day_ms, &action);
-    return action == KL_LIFETIME_NOTIFY && due_ms <= kl_call_schedule_ms(call) &&
-           current->enabled && kl_call_level(call, &level) == KL_OK && level >= KL_LEVEL_15;
+    return action == KL_LIFETIME_NOTIFY && due_ms <= kl_call_schedule_ms(call) && current->enabled;
 }
 
 /* Determines the due action from the stored object, because the request may be outdated. */
@@ -149,10 +146,8 @@ static enum kl_status plan_retry(struct kl_call *call, enum kl_status st, const 
  * the group's time repairs wrong dates, so an action must not use any other. */
 static bool is_ahead_of_group(struct kl_call *call)
 {
-    uint32_t level = KL_LEVEL_1;
 
-    return call->calendar_ms > kl_call_schedule_ms(call) + AHEAD_MAX_MS &&
-           kl_call_level(call, &level) == KL_OK && level >= KL_LEVEL_18;
+    return call->calendar_ms > kl_call_schedule_ms(call) + AHEAD_MAX_MS;
 }
 
 enum kl_status kl_plan_internal_act(struct kl_call *call, struct kl_plan *plan)

@@ -19,13 +19,6 @@ static uint64_t days_of(const Kluis__Store__Span *span)
     return span->months * 28ull + span->seconds / DAY_S;
 }
 
-bool kl_call_keeps_spelling(struct kl_call *call)
-{
-    uint32_t level = KL_LEVEL_1;
-
-    return kl_call_level(call, &level) == KL_OK && level >= KL_LEVEL_12;
-}
-
 /* Keeps the text of a span that would be formatted differently. The text is borrowed. Lower case is
  * accepted but not kept, because it is not ISO 8601 and other clients could not read it. */
 static void keep_text(Kluis__Store__Span *span, const char *text)
@@ -181,7 +174,7 @@ enum kl_status kl_field_lifetime(struct kl_call *call, bool certificate, size_t 
         st = read_span(call, "expires_after", expires_after, EXPIRY_DAYS_MIN, &out->expires_after,
                        &out->policy.expires_after);
     }
-    if (st == KL_OK && !certificate && kl_call_keeps_spelling(call)) {
+    if (st == KL_OK && !certificate) {
         keep_text(out->policy.expires_after, expires_after);
         for (size_t i = 0; i < n; i++) {
             keep_text(out->actions[i].after_create, actions[i]->after_create);

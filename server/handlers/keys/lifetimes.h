@@ -28,9 +28,6 @@ Kluis__V1__LifetimeAction **kl_lifetime_action_messages(struct kl_arena *arena,
                                                         bool certificate, size_t *n);
 /* Returns a span as an ISO 8601 duration, or "" for NULL. */
 char *kl_lifetime_span_text(struct kl_arena *arena, const Kluis__Store__Span *span);
-/* Returns true when the call's group can store how a key or its policy was written (level 12).
- * Below that level such a request is accepted and stored in the usual form. */
-bool kl_call_keeps_spelling(struct kl_call *call);
 /* Reads the length of a day in the call's group, in milliseconds. Test clusters use short days. */
 KL_MUST_USE enum kl_status kl_call_day(struct kl_call *call, uint64_t *day_ms);
 
@@ -42,8 +39,8 @@ struct kl_action_failure {
 /* Describes a failure as "WHAT: WHY", shortened to fit. */
 void kl_action_failed(struct kl_action_failure *out, const char *what, const char *why);
 /* Plans the answer to an ActRequest: a command that marks the action as done if again_ms is 0, and
- * otherwise schedules the next one at again_ms. `failure` may be NULL. From feature level 17 on, it
- * is stored until then, and the leader reports it as a health problem. */
+ * otherwise schedules the next one at again_ms. `failure` may be NULL. It is stored until then,
+ * and the leader reports it as a health problem. */
 KL_MUST_USE enum kl_status kl_plan_acted(struct kl_call *call, uint64_t again_ms,
                                          struct kl_action_failure *failure, struct kl_plan *plan);
 

@@ -510,8 +510,7 @@ enum kl_status kl_plan_move_resolve(struct kl_call *call, struct kl_plan *plan)
         return kl_call_field(call, KL_NOT_FOUND, "group",
                              "the cluster has no vault group with this number");
     }
-    st = kl_call_needs_level(call, KL_LEVEL_16);
-    st = st == KL_OK ? kl_call_check_proof(call, req->proof) : st;
+    st = kl_call_check_proof(call, req->proof);
     st = st == KL_OK ? read_claim(call, req->vault, keep) : st;
     return st != KL_OK
                ? st

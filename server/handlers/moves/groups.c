@@ -74,17 +74,14 @@ enum kl_status kl_plan_internal_move_step(struct kl_call *call, struct kl_plan *
 {
     const Kluis__V1__MoveStepRequest *req = (const void *)call->request;
     struct kl_move_step_plan next;
-    enum kl_status st = kl_call_needs_level(call, KL_LEVEL_14);
 
-    if (st == KL_OK && kl_group_id(call->group) == 0) {
-        st = kl_call_field(call, KL_INVALID_ARGUMENT, "group", "group 0 holds no vaults");
+    if (kl_group_id(call->group) == 0) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "group", "group 0 holds no vaults");
     }
-    if (st == KL_OK && req->source != 0 && lacks_space(call->node)) {
-        st = KL_NO_SPACE;
+    if (req->source != 0 && lacks_space(call->node)) {
+        return KL_NO_SPACE;
     }
-    return st != KL_OK
-               ? st
-               : carry_out(call, kl_move_step_begin(req, &call->read->view, &next), &next, plan);
+    return carry_out(call, kl_move_step_begin(req, &call->read->view, &next), &next, plan);
 }
 
 /* ---- MoveCheck in the source ---- */
@@ -311,10 +308,9 @@ enum kl_status kl_plan_internal_move_check(struct kl_call *call, struct kl_plan 
         call->slot = slot;
         return KL_CHANGED;
     }
-    st = kl_call_needs_level(call, KL_LEVEL_14);
-    if (st == KL_OK && req->target != 0) {
+    if (req->target != 0) {
         return check_source(call, plan);
     }
-    st = st == KL_OK ? check_target(call) : st;
+    st = check_target(call);
     return st == KL_OK && kl_response(call) == NULL ? KL_NO_MEMORY : st;
 }

@@ -88,7 +88,6 @@ static enum kl_status ask_first(struct kl_call *call, const char *name,
 
     call->state = state;
     st = st == KL_OK && kl_vault_claim_id(state->vault).len != KL_ID_LEN ? KL_CORRUPT : st;
-    st = st == KL_OK ? kl_call_needs_level(call, KL_LEVEL_14) : st;
     return st == KL_OK ? ask(call, action, then, plan) : st;
 }
 
@@ -233,10 +232,9 @@ enum kl_status kl_plan_move_list(struct kl_call *call, struct kl_plan *plan)
 {
     Kluis__V1__MoveListResponse *r = kl_response(call);
     Kluis__Store__MovesRecord *moves = NULL;
-    enum kl_status st = r == NULL ? KL_NO_MEMORY : kl_call_needs_level(call, KL_LEVEL_14);
+    enum kl_status st = r == NULL ? KL_NO_MEMORY : kl_core_moves(&call->read->view, &moves);
 
     plan->step = KL_STEP_REPLY;
-    st = st == KL_OK ? kl_core_moves(&call->read->view, &moves) : st;
     st = st == KL_OK ? kl_arena_adopt(call->arena, moves) : st;
     if (st != KL_OK) {
         return st;

@@ -39,32 +39,6 @@ struct backup {
     enum kl_status st;
 };
 
-uint32_t kl_object_restore_level(Kluis__Store__VersionMeta *meta,
-                                 const Kluis__Store__ObjectRecord *policies)
-{
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
-    Kluis__Log__ObjectSet op = KLUIS__LOG__OBJECT_SET__INIT;
-    Kluis__Store__VersionRecord version = KLUIS__STORE__VERSION_RECORD__INIT;
-
-    version.meta = meta;
-    op.version = &version;
-    op.lifetime = policies == NULL ? NULL : policies->lifetime;
-    op.certificate = policies == NULL ? NULL : policies->certificate;
-    command.op_case = KLUIS__LOG__COMMAND__OP_OBJECT_SET;
-    command.object_set = &op;
-    return kl_level_of(&command);
-}
-
-/* Chooses the blob's format by the feature level that a restore of this part needs. */
-static void note_level(struct backup *b, Kluis__Store__VersionMeta *meta,
-                       const Kluis__Store__ObjectRecord *policies)
-{
-    if (kl_kind_of(b->call)->number != KL_KIND_SECRET &&
-        kl_object_restore_level(meta, policies) >= KL_LEVEL_12) {
-        kl_blob_writer_needs_level_12(b->writer);
-    }
-}
-
 static bool add_to_backup(void *arg, const Kluis__Store__VersionRecord *version)
 {
     struct backup *b = arg;
@@ -91,7 +65,6 @@ static bool add_to_backup(void *arg, const Kluis__Store__VersionRecord *version)
     v = (struct kl_blob_version){.meta = version->meta, .payload = kl_buf_bytes(&b->plain)};
     b->st = kl_blob_writer_add(b->writer, &v);
     b->n += b->st == KL_OK;
-    note_level(b, version->meta, NULL);
     return b->st == KL_OK;
 }
 
@@ -105,7 +78,8 @@ static enum kl_status fill_head(struct kl_call *call, const char *name, const st
         .written_ms = call->time_ms,
         .vault_tag = kl_vault_tag(b->vault->name),
         .version_count = (uint32_t)b->object->version_count,
-        .format = kl_kind_of(call)->number == KL_KIND_SECRET ? 1 : 2,
+        .format =
+            kl_kind_of(call)->number == KL_KIND_SECRET ? KL_BLOB_PLAIN : KL_BLOB_WITH_POLICIES,
     };
     if (b->object->version_count > KL_VERSIONS_MAX || b->object->current_version.len != KL_ID_LEN ||
         strlen(b->vault->subscription) >= sizeof head->subscription) {
@@ -132,9 +106,7 @@ static enum kl_status write_policies(struct backup *b)
     policies.lifetime = b->object->lifetime;
     policies.certificate = b->object->certificate;
     st = kl_arena_pack(b->call->arena, &policies.base, &packed);
-    st = st == KL_OK ? kl_blob_writer_policies(b->writer, packed) : st;
-    note_level(b, NULL, &policies);
-    return st;
+    return st == KL_OK ? kl_blob_writer_policies(b->writer, packed) : st;
 }
 
 /* Checks the backup key, and adds it to the blob and, in the recovery file, to the response. */
@@ -247,9 +219,7 @@ struct restore {
     Kluis__Store__VaultRecord *vault;
     uint8_t object_id[KL_ID_LEN];
     struct kl_buf wrapped_key;
-    uint32_t level; /* The feature level of the call's group. */
-    /* The order of the blob's versions; NULL below feature level 3. */
-    struct kl_version_order *order;
+    struct kl_version_order *order;       /* The order of the blob's versions. */
     Kluis__Store__ObjectRecord *policies; /* The policies from the blob, or NULL if it has none. */
     /* From kl_restore_fence(); lets the commit detect a revocation made during the restore. */
     uint64_t fence;
@@ -292,8 +262,6 @@ static enum kl_status restore_done(struct kl_call *call, enum kl_status status,
     return st;
 }
 
-static enum kl_status check_not_revoked(struct kl_call *call, const struct restore *state);
-
 static enum kl_status propose_commit(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__SecretRestoreRequest *req = (const void *)call->request;
@@ -302,12 +270,7 @@ static enum kl_status propose_commit(struct kl_call *call, struct kl_plan *plan)
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__RestoreCommit op = KLUIS__LOG__RESTORE_COMMIT__INIT;
     Kluis__Store__ObjectRecord object = KLUIS__STORE__OBJECT_RECORD__INIT;
-    /* Check for a revocation again, because the commit has no fence below feature level 11. */
-    enum kl_status st = check_not_revoked(call, state);
 
-    if (st != KL_OK) {
-        return st;
-    }
     if (state->staged != head->version_count) {
         return KL_BLOB_TAMPERED;
     }
@@ -363,11 +326,6 @@ static enum kl_status encrypt_next_version(struct kl_call *call, struct kl_buf *
     if (st != KL_OK) {
         return st;
     }
-    if (!kl_tags_fit(kl_tag_limits(KL_TAGS_OF_SECRET, state->level), meta->tags, meta->n_tags)) {
-        return kl_call_field(
-            call, KL_INVALID_ARGUMENT, "blob",
-            "the backup has tags that need feature level 3; run kluis cluster upgrade");
-    }
     id = (struct kl_identity){
         .vault_id = kl_pb_view(state->vault->vault_id),
         .object_id = kl_bytes_of(state->object_id, KL_ID_LEN),
@@ -377,9 +335,7 @@ static enum kl_status encrypt_next_version(struct kl_call *call, struct kl_buf *
     if (kl_bytes_eq(id.version_id, kl_bytes_of(state->head->current_version, KL_ID_LEN))) {
         state->current = true;
     }
-    if (state->order != NULL) {
-        record->previous = kl_pb_data(kl_version_order_previous(state->order, state->head, meta));
-    }
+    record->previous = kl_pb_data(kl_version_order_previous(state->order, state->head, meta));
     st = kl_payload_seal(call->keyring, &id, kl_pb_view(state->vault->wrapped_key),
                          kl_buf_bytes(&state->wrapped_key), kl_buf_bytes(plain), &sealed);
     record->meta = meta;
@@ -599,9 +555,6 @@ static enum kl_status begin_restore(struct kl_call *call, struct restore *state,
                                &state->crls);
     }
     if (st == KL_OK) {
-        st = kl_call_level(call, &state->level);
-    }
-    if (st == KL_OK && state->level >= KL_LEVEL_3) {
         st = kl_version_order_new(call, state->reader, &state->order);
     }
     if (st == KL_OK) {

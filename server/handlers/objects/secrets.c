@@ -117,7 +117,7 @@ static enum kl_status check_condition(struct kl_call *call, const Kluis__V1__Sec
         return kl_call_field(call, KL_INVALID_ARGUMENT, "deploy",
                              "a deployment cannot write conditionally");
     }
-    return kl_call_needs_level(call, KL_LEVEL_15);
+    return KL_OK;
 }
 
 /*

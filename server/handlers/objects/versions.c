@@ -289,8 +289,7 @@ static enum kl_status plan_delete(struct kl_call *call, struct kl_plan *plan)
         st = field_version(call, req->vault, req->name, req->version, batch.ids[0]);
         return st == KL_OK ? propose(call, &batch, plan) : st;
     }
-    st = kl_call_needs_level(call, KL_LEVEL_8);
-    st = st == KL_OK ? find_old(call, &batch) : st;
+    st = find_old(call, &batch);
     if (st == KL_OK && batch.n != 0) {
         return propose(call, &batch, plan);
     }

@@ -496,7 +496,7 @@ enum kl_status kl_plan_vault_create(struct kl_call *call, struct kl_plan *plan)
     Kluis__Store__ClaimRecord *claim = NULL;
     struct create_state *s = kl_arena_alloc(call->arena, sizeof *s);
     struct kl_tag_list tags, written;
-    Kluis__Store__Author author;
+    Kluis__Store__Author author = kl_written_author(call);
     const char *why = NULL;
     enum kl_status st = kl_vault_name_check(req->name, &why);
 
@@ -509,8 +509,7 @@ enum kl_status kl_plan_vault_create(struct kl_call *call, struct kl_plan *plan)
     st = st == KL_OK ? kl_written_take(call, KL_WRITTEN_OF_VAULT, req->n_written, req->written,
                                        &written, &v.n_written, &v.written)
                      : st;
-    st = st == KL_OK ? kl_written_author(call, &author, &v.created_by) : st;
-    v.updated_by = v.created_by;
+    v.created_by = v.updated_by = &author;
     if (st != KL_OK) {
         return st;
     }

@@ -402,7 +402,6 @@ enum kl_status kl_plan_event_list(struct kl_call *call, struct kl_plan *plan)
     enum kl_status st = kl_field_page_size(call, req->page_size, &f.max);
 
     plan->step = KL_STEP_REPLY;
-    st = st == KL_OK ? kl_call_needs_level(call, KL_LEVEL_8) : st;
     st = st == KL_OK ? kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault) : st;
     st = st == KL_OK ? open_feed(&f, vault) : st;
     st = st == KL_OK && req->after[0] == '\0' ? report_span(&f) : st;

@@ -130,8 +130,8 @@ bool kl_firewall_has_bypass(const Kluis__Store__VaultRecord *vault)
     return strcasecmp(vault->firewall->bypass, "None") != 0;
 }
 
-/* Returns the bypass setting. A value that the firewall took over from a released node may be any
- * text, and counts as the default. */
+/* Returns the bypass setting. A value that the firewall took over from the stored ARM properties
+ * may be any text, and counts as the default. */
 static const char *bypass_of(const Kluis__Store__VaultRecord *vault)
 {
     const char *stored = vault->firewall->bypass;

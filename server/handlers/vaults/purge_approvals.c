@@ -135,7 +135,7 @@ static enum kl_status waits(struct kl_call *call, const struct kl_purge_of *of, 
                    "as well, within a day",
                    (unsigned)lacks, lacks == 1 ? "approval" : "approvals",
                    of->with_backups ? " with its backups" : "");
-    /* Released clients print this text up to its first ";". */
+    /* The command of release 0.19 prints this text up to its first ";". */
     return kl_call_reason(call, KL_REASON_PURGE_NEEDS_APPROVAL,
                           kl_call_field(call, KL_NOT_ALLOWED, "purge_approvals", why));
 }
@@ -182,7 +182,7 @@ static enum kl_status store_request(struct kl_call *call, const struct kl_purge_
 }
 
 /* Leaves the purges of a protected vault to the scheduler while a restore's day of grace is not
- * stored with the deletions. Below feature level 18, apply knows nothing of that day. */
+ * stored with the deletions. */
 static enum kl_status check_grace(struct kl_call *call, const Kluis__Store__VaultRecord *vault)
 {
     struct kl_clock_state clock = {.restored_ms = 0};
@@ -248,15 +248,9 @@ enum kl_status kl_purge_prepare(struct kl_call *call, const struct kl_purge_of *
                                 uint64_t *deleted_ms, bool *may, struct kl_plan *plan)
 {
     struct kl_buf stored = KL_BUF(KL_RECORD_MAX);
-    uint32_t level = KL_LEVEL_1;
-    enum kl_status st = kl_call_level(call, &level);
+    enum kl_status st;
 
     *may = true;
-    /* Feature levels below 6 have neither approvals nor the deleted_ms field. */
-    if (st != KL_OK || level < KL_LEVEL_6) {
-        *deleted_ms = 0;
-        return st == KL_NOT_FOUND ? KL_UNAVAILABLE : st;
-    }
     /* The retry of a finished purge must not approve the purge of a later object with that name. */
     st = kl_result_stored(call, &stored);
     kl_buf_wipe(&stored);

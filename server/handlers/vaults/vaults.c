@@ -269,7 +269,6 @@ static enum kl_status list(struct kl_call *call, const Kluis__V1__VaultListReque
         .under = kl_search_vaults(&search, call->read, req->subscription, req->resource_group),
         .group = kl_group_id(call->group)};
     struct kl_page from;
-    uint32_t level = KL_LEVEL_1;
     enum kl_status st = kl_field_page_size(call, req->page_size, &p.size);
 
     if (st == KL_OK) {
@@ -278,12 +277,9 @@ static enum kl_status list(struct kl_call *call, const Kluis__V1__VaultListReque
     if (st != KL_OK) {
         return st; /* The dispatcher has already validated the page token. */
     }
-    look.under = departed.under;
-    if (kl_call_level(call, &level) == KL_OK && level >= KL_LEVEL_14) {
-        p.since_ms = from.since_ms != 0 ? from.since_ms : call->time_ms;
-        departed.since_ms = from.since_ms;
-        look.under = kl_departed_view(&departed);
-    }
+    p.since_ms = from.since_ms != 0 ? from.since_ms : call->time_ms;
+    departed.since_ms = from.since_ms;
+    look.under = kl_departed_view(&departed);
     p.vaults = kl_arena_array(call->arena, p.size, sizeof(Kluis__V1__Vault *));
     if (p.vaults == NULL) {
         return KL_NO_MEMORY;
@@ -462,18 +458,16 @@ static enum kl_status add_written(struct kl_call *call, Kluis__Log__VaultUpdate 
                                   Kluis__Store__Author *author, struct kl_tag_list *list)
 {
     const Kluis__V1__VaultUpdateRequest *req = (const void *)call->request;
-    enum kl_status st;
 
     if (!req->set_written && req->n_written != 0) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "written",
                              "this field requires set_written");
     }
-    st = kl_written_author(call, author, &update->author);
-    /* The author and the written members both need feature level 12. */
-    update->set_written = req->set_written && update->author != NULL;
-    return st == KL_OK ? kl_written_take(call, KL_WRITTEN_OF_VAULT, req->n_written, req->written,
-                                         list, &update->n_written, &update->written)
-                       : st;
+    *author = kl_written_author(call);
+    update->author = author;
+    update->set_written = req->set_written;
+    return kl_written_take(call, KL_WRITTEN_OF_VAULT, req->n_written, req->written, list,
+                           &update->n_written, &update->written);
 }
 
 enum kl_status kl_plan_vault_update(struct kl_call *call, struct kl_plan *plan)

@@ -84,7 +84,6 @@ static enum kl_status read_webhook(struct kl_call *call, const char *vault, cons
     enum kl_status st = kl_field_object(call, vault, name);
 
     *item = (struct kl_item){NULL, NULL, NULL};
-    st = st == KL_OK ? kl_call_needs_level(call, KL_LEVEL_15) : st;
     return st == KL_OK ? kl_item_read(call, vault, KL_ITEM_WEBHOOK, name, item) : st;
 }
 
@@ -135,17 +134,17 @@ enum kl_status kl_plan_webhook_list(struct kl_call *call, struct kl_plan *plan)
     const Kluis__V1__WebhookListRequest *req = (const void *)call->request;
     Kluis__V1__WebhookListResponse *r = kl_response(call);
     char *next = NULL; /* Apply enforces the limit, so all webhooks fit on one page. */
-    enum kl_status st = r == NULL ? KL_NO_MEMORY : kl_call_needs_level(call, KL_LEVEL_15);
 
-    plan->step = KL_STEP_REPLY;
-    if (st == KL_OK) {
-        r->webhooks =
-            kl_arena_messages(call->arena, &kluis__v1__webhook__descriptor, KL_WEBHOOKS_MAX);
-        st = r->webhooks == NULL ? KL_NO_MEMORY : KL_OK;
+    if (r == NULL) {
+        return KL_NO_MEMORY;
     }
-    return st == KL_OK ? kl_item_list(call, req->vault, KL_ITEM_WEBHOOK, KL_WEBHOOKS_MAX, "",
-                                      add_webhook, call, &next)
-                       : st;
+    plan->step = KL_STEP_REPLY;
+    r->webhooks = kl_arena_messages(call->arena, &kluis__v1__webhook__descriptor, KL_WEBHOOKS_MAX);
+    if (r->webhooks == NULL) {
+        return KL_NO_MEMORY;
+    }
+    return kl_item_list(call, req->vault, KL_ITEM_WEBHOOK, KL_WEBHOOKS_MAX, "", add_webhook, call,
+                        &next);
 }
 
 /* ---- creating ---- */

@@ -30,15 +30,13 @@ const struct kl_written_member *kl_written_members(void);
 bool kl_written_fits(const struct kl_written_member *member, const char *value);
 
 /* Validates the ARM properties of a request that kluis stores only to return them to clients.
- * Sets *out and *n_out to the properties to store, using `list` as their storage. Below feature
- * level 12 none are stored, as in earlier releases. */
+ * Sets *out and *n_out to the properties to store, using `list` as their storage. */
 KL_MUST_USE enum kl_status kl_written_take(struct kl_call *call, enum kl_written_kind kind,
                                            size_t n, Kluis__V1__Tag *const *from,
                                            struct kl_tag_list *list, size_t *n_out,
                                            Kluis__Store__Tag ***out);
 
-/* Describes the caller in `author` and points *out to it. Below level 12, *out is NULL. */
-KL_MUST_USE enum kl_status kl_written_author(struct kl_call *call, Kluis__Store__Author *author,
-                                             Kluis__Store__Author **out);
+/* Returns the caller as an author, whose name is borrowed from the call. */
+Kluis__Store__Author kl_written_author(const struct kl_call *call);
 
 #endif

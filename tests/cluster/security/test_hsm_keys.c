@@ -173,8 +173,7 @@ static void check_backups(struct tokens *t, const char *first, EVP_PKEY *public)
     char out[TEXT_LEN];
 
     CHECK_EQ(kluis_key_backup(t->client, VAULT, "rsa", CALL_MS, &blob), KLUIS_OK);
-    /* No release without HSM keys reads format 3. */
-    CHECK_EQ(kl_get_be32((const uint8_t *)blob->data + 8), 3 + KL_CARRIES_KEY);
+    CHECK_EQ(kl_get_be32((const uint8_t *)blob->data + 8), 4 + KL_CARRIES_KEY);
     cluster_make_vault(t->client, "other");
     CHECK_EQ(kluis_key_restore(t->client, "other", blob->data, blob->len, CALL_MS, NULL), KLUIS_OK);
     kluis_blob_free(blob);
