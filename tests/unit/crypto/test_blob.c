@@ -147,6 +147,45 @@ TEST(blob, writer_refuses)
     fixture_done(&f);
 }
 
+/* Earlier releases wrote keys and certificates in the formats 2 and 3. */
+TEST(blob, policies_of_every_format)
+{
+    static uint8_t id[KL_ID_LEN];
+    Kluis__Store__Attributes attributes = KLUIS__STORE__ATTRIBUTES__INIT;
+    Kluis__Store__VersionMeta meta = KLUIS__STORE__VERSION_META__INIT;
+    const struct kl_blob_version version = {&meta, kl_bytes_str("key")};
+    struct kl_blob_head head = blob_head("a", 1);
+    struct fixture f;
+
+    fixture_init(&f, NULL);
+    meta.version_id = (ProtobufCBinaryData){sizeof id, id};
+    meta.attributes = &attributes;
+    for (head.format = 2; head.format <= KL_BLOB_WITH_POLICIES; head.format++) {
+        struct kl_buf blob = KL_BUF(KL_BLOB_MAX);
+        struct kl_buf payload = KL_BUF(KL_BLOB_MAX);
+        Kluis__Store__VersionMeta *read = NULL;
+        struct kl_blob_writer *w = NULL;
+        struct kl_blob_reader *r = NULL;
+
+        CHECK_OK(kl_blob_writer_new(f.ring, &head, &w));
+        CHECK_OK(kl_blob_writer_policies(w, kl_bytes_str("policies")));
+        CHECK_OK(kl_blob_writer_add(w, &version));
+        CHECK_OK(kl_blob_writer_finish(w, &blob));
+        CHECK_OK(kl_blob_reader_new(f.ring, kl_buf_bytes(&blob), GEOGRAPHY, SUBSCRIPTION, head.kind,
+                                    &r));
+        CHECK_EQ(kl_blob_reader_head(r)->format, head.format);
+        CHECK(kl_bytes_eq(kl_blob_reader_policies(r), kl_bytes_str("policies")));
+        CHECK_OK(kl_blob_reader_next(r, &read, &payload));
+        CHECK(kl_bytes_eq(kl_buf_bytes(&payload), version.payload));
+        kl_pb_wipe_free(&read->base, &kl_pb_allocator);
+        kl_blob_reader_free(r);
+        kl_blob_writer_free(w);
+        kl_buf_wipe(&payload);
+        kl_buf_wipe(&blob);
+    }
+    fixture_done(&f);
+}
+
 /* An extra version is an internal error, while an object that exceeds the size limit gives
  * KL_TOO_LARGE. */
 TEST(blob, writer_limits)

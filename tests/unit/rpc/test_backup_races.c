@@ -1,5 +1,4 @@
 /* Tests backups and their revocations against moves, late requests and altered cursors. */
-#include "server/core/level.h"
 #include "server/core/move/move.h"
 #include "server/core/moves.h"
 #include "server/core/records/store_keys.h"
@@ -128,19 +127,6 @@ TEST(backup_races, a_late_request_does_not_shorten_a_revocation)
     CHECK_EQ(revoke_until(f, now_ms - 1), now_ms - 1);
     CHECK_EQ(revoke_until(f, now_ms), now_ms);
     CHECK_EQ(revoke_until(f, now_ms - 1), now_ms);
-    fix_free(f);
-}
-
-/* The time of a cluster that was restored from an old backup is behind that of later backups. */
-TEST(backup_races, a_revocation_below_level_18_reaches_the_calendar_time)
-{
-    struct fix *f = fix_new(1);
-    const uint64_t now_ms = kl_clock_wall_ms(&f->clock);
-
-    fix_raise(f, 0, KL_LEVEL_17);
-    atomic_store(&f->wall_stands_ms, now_ms);
-    atomic_store(&f->lag_ms, KL_DAY_MS);
-    CHECK_EQ(revoke_until(f, now_ms), now_ms + KL_DAY_MS);
     fix_free(f);
 }
 

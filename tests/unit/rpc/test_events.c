@@ -169,19 +169,6 @@ TEST(events, position_ahead_of_the_log)
     fix_free(f);
 }
 
-TEST(events, needs_its_level)
-{
-    struct fix *f = fix_new(1);
-    struct answer a;
-
-    fix_raise(f, 1, KL_LEVEL_7);
-    make_vault(f, "vault", false);
-    a = list(f, "", 0);
-    CHECK_STATUS(a.st, KL_QUORUM);
-    answer_free(&a);
-    fix_free(f);
-}
-
 /* The leader's time steps before the entry that records the step is committed. A rollback in between
  * must learn that the earlier changes bear wrong times. */
 TEST(events, reports_a_step_that_is_not_recorded_yet)

@@ -4,6 +4,7 @@
  */
 #include "server/core/level.h"
 #include "tests/unit/rpc/fixtures/fixture.h"
+#include "tests/unit/rpc/fixtures/old_records.h"
 
 #define TEXT(s) ((char *)(uintptr_t)(s))
 
@@ -110,7 +111,6 @@ TEST(names, of_secrets)
 {
     struct fix *f = fix_new(1);
 
-    fix_raise(f, 1, KL_LEVEL_3);
     make_vault(f, "Team-Vault", false);
     set(f, "team-vault", "Db-Password", "Db-Password");
     set(f, "TEAM-VAULT", "DB-PASSWORD", "Db-Password"); /* its second version */
@@ -134,7 +134,6 @@ TEST(names, of_versions)
     struct fix *f = fix_new(1);
     Kluis__V1__SecretListVersionsRequest req = KLUIS__V1__SECRET_LIST_VERSIONS_REQUEST__INIT;
 
-    fix_raise(f, 1, KL_LEVEL_3);
     make_vault(f, "Team-Vault", false);
     set(f, "team-vault", "Db-Password", "Db-Password");
     set(f, "team-vault", "db-password", "Db-Password");
@@ -158,15 +157,13 @@ TEST(names, of_versions)
  * its spelling. */
 TEST(names, of_older_secrets)
 {
-    struct fix *f = fix_new(1);
+    struct fix *f = fix_new_at(1, KL_LEVEL_2);
 
-    fix_raise(f, 1, KL_LEVEL_2);
-    make_vault(f, "Team-Vault", false);
-    set(f, "team-vault", "Db-Password", "Db-Password");
+    old_vault(f, "Team-Vault");
+    old_secret(f, "team-vault", "Db-Password", NULL);
+    old_upgrade(f);
     ask_secret(f, "/kluis.v1.Secrets/List", "team-vault", "", "db-password");
     ask_secret(f, "/kluis.v1.Secrets/Get", "team-vault", "DB-password", "DB-password");
-    fix_raise(f, 1, KL_LEVEL_3);
-    ask_secret(f, "/kluis.v1.Secrets/List", "team-vault", "", "db-password");
     ask_secret(f, "/kluis.v1.Secrets/Update", "team-vault", "DB-PASSWORD", "DB-PASSWORD");
     ask_secret(f, "/kluis.v1.Secrets/List", "team-vault", "", "db-password");
     set(f, "team-vault", "Db-Password", "Db-Password");
@@ -175,7 +172,7 @@ TEST(names, of_older_secrets)
     fix_free(f);
 }
 
-/* Vault names keep their spelling at every level. The test reuses ask_secret(), whose first field
+/* Vault names keep their spelling. The test reuses ask_secret(), whose first field
  * matches the only field of these requests. */
 TEST(names, of_vaults)
 {

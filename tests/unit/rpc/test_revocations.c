@@ -3,7 +3,6 @@
  * cases for whole vaults.
  */
 #include "common/formats/archive.h"
-#include "server/core/level.h"
 #include "server/identity/authority.h"
 #include "tests/unit/rpc/fixtures/people.h"
 
@@ -32,15 +31,6 @@ static struct answer backup(struct fix *f, const char *vault)
     a = call(f, "/kluis.v1.Secrets/Backup", &req.base);
     CHECK_OK(a.st);
     return a;
-}
-
-static struct fix *at_level(uint32_t level)
-{
-    struct fix *f = fix_new(1);
-
-    fix_raise(f, 0, level);
-    fix_raise(f, 1, level);
-    return f;
 }
 
 static struct scene scene_new(struct fix *f, bool purge_protection)
@@ -106,7 +96,7 @@ static bool is_purged(const struct scene *s)
  * subscription can do. */
 TEST(revocations, refused_until_lifted)
 {
-    struct scene s = scene_new(at_level(KL_LEVEL_9), false);
+    struct scene s = scene_new(fix_new(1), false);
     Kluis__V1__RevocationDeleteRequest lift = KLUIS__V1__REVOCATION_DELETE_REQUEST__INIT;
     char id[40] = "x";
 
@@ -129,7 +119,7 @@ TEST(revocations, refused_until_lifted)
 /* A surviving copy can still be backed up, and another object with the same name is unaffected. */
 TEST(revocations, only_older_backups_of_that_object)
 {
-    struct scene s = scene_new(at_level(KL_LEVEL_9), false);
+    struct scene s = scene_new(fix_new(1), false);
     struct answer before, after, namesake;
     char version[33];
 
@@ -152,11 +142,48 @@ TEST(revocations, only_older_backups_of_that_object)
     scene_free(&s);
 }
 
+static bool remove_cluster_tag(void *changes, const void *value,
+                               const Kluis__Store__ItemRecord *record)
+{
+    Kluis__Item__Revocation old = *(const Kluis__Item__Revocation *)value;
+
+    old.cluster_tag = 0;
+    kl_changes_put(changes, KL_ITEM_REVOCATION, record->name, record, &old.base);
+    return false;
+}
+
+/* A revocation from below feature level 18 has no cluster tag. */
+TEST(revocations, stored_by_an_earlier_release)
+{
+    struct scene s = scene_new(fix_new(1), false);
+    struct kl_kv_view kv_view = {fake_store_kv(s.f->stores[0]), NULL};
+    const struct kl_view view = kl_kv_view(&kv_view);
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    struct kl_changes *changes = NULL;
+    struct answer later;
+
+    CHECK_OK(restore(s.f, "into", &s.blob));
+    CHECK_OK(call_status(s.f, PURGE, &s.purge.base));
+    CHECK_OK(kl_changes_new(&kl_real_entropy, &changes));
+    CHECK_OK(
+        kl_item_scan(&view, kl_metadata_id(), KL_ITEM_REVOCATION, "", remove_cluster_tag, changes));
+    CHECK_EQ(kl_changes_count(changes), 1);
+    CHECK_OK(kl_changes_command(changes, &command));
+    CHECK_OK(fake_store_apply(s.f->stores[0], &command));
+    kl_changes_free(changes);
+    atomic_fetch_add(&s.f->wall_ahead_ms, 10);
+    later = backup(s.f, "into");
+    CHECK_STATUS(restore(s.f, "from", &s.blob), KL_NOT_ALLOWED);
+    CHECK_OK(restore(s.f, "from", &later));
+    answer_free(&later);
+    scene_free(&s);
+}
+
 /* A revocation does not affect another vault's object with the same name that was created in the
  * same millisecond. */
 TEST(revocations, not_of_a_twin)
 {
-    struct fix *f = at_level(KL_LEVEL_9);
+    struct fix *f = fix_new(1);
     struct answer twin;
     struct scene s;
     char version[33], id[40];
@@ -180,12 +207,9 @@ TEST(revocations, not_of_a_twin)
 
 TEST(revocations, none_by_a_purge_that_is_refused)
 {
-    struct scene s = scene_new(at_level(KL_LEVEL_8), true);
+    struct scene s = scene_new(fix_new(1), true);
     char id[40];
 
-    CHECK_STATUS(call_status(s.f, PURGE, &s.purge.base), KL_QUORUM);
-    fix_raise(s.f, 0, KL_LEVEL_9);
-    fix_raise(s.f, 1, KL_LEVEL_9);
     CHECK_STATUS(call_status(s.f, PURGE, &s.purge.base), KL_PURGE_PROTECTED);
     CHECK_OK(restore(s.f, "into", &s.blob));
     s.purge.vault = TEXT("into"); /* The secret is live in this vault. */
@@ -199,7 +223,7 @@ TEST(revocations, none_by_a_purge_that_is_refused)
 TEST(revocations, every_step_fails)
 {
     for (unsigned i = 0; i <= 2 * FAKE_FAULTS; i++) {
-        struct scene s = scene_new(at_level(KL_LEVEL_9), false);
+        struct scene s = scene_new(fix_new(1), false);
         const uint8_t request_id[KL_ID_LEN] = {0xab};
         const struct ask ask = {
             .method = PURGE, .request = &s.purge.base, .request_id = request_id};
@@ -230,7 +254,7 @@ TEST(revocations, every_step_fails)
 /* A node that may have missed a revocation restores nothing. */
 TEST(revocations, not_by_an_old_directory)
 {
-    struct scene s = scene_new(at_level(KL_LEVEL_9), false);
+    struct scene s = scene_new(fix_new(1), false);
 
     fake_store_age(s.f->stores[0], 1, KL_VIEW_LEASE_US + 1);
     CHECK_STATUS(restore(s.f, "into", &s.blob), KL_UNAVAILABLE);
@@ -345,7 +369,7 @@ static struct kl_buf vault_backup(struct fix *f)
 
 TEST(revocations, while_the_last_part_of_a_restore_commits)
 {
-    struct scene s = scene_new(at_level(KL_LEVEL_9), false);
+    struct scene s = scene_new(fix_new(1), false);
     Kluis__V1__BackupRestoreRequest req = KLUIS__V1__BACKUP_RESTORE_REQUEST__INIT;
     const struct ask ask = {.method = "/kluis.v1.Backups/Restore", .request = &req.base};
     size_t at = KL_ARCHIVE_HEAD_LEN;
@@ -436,9 +460,6 @@ static struct scene two_groups(void)
     Kluis__V1__VaultCreateRequest create = KLUIS__V1__VAULT_CREATE_REQUEST__INIT;
     struct fix *f = fix_new(2);
 
-    for (size_t group = 0; group < FIX_GROUPS; group++) {
-        fix_raise(f, group, KL_LEVEL_11);
-    }
     create.name = create.location = TEXT("south");
     CHECK_OK(call_status(f, "/kluis.v1.Vaults/Create", &create.base));
     return scene_new(f, false);
@@ -490,10 +511,9 @@ TEST(revocations, while_an_object_restore_commits)
     check_object_restore_refused(&s, "south", ask_overtaken_by_the_purge);
 }
 
-/* Without the fence of level 11 the handler still looks again before the commit. */
 TEST(revocations, while_an_object_restore_stages)
 {
-    struct scene s = scene_new(at_level(KL_LEVEL_9), false);
+    struct scene s = scene_new(fix_new(1), false);
 
     check_object_restore_refused(&s, "into", ask_beside_the_purge);
 }

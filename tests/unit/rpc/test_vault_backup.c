@@ -587,19 +587,6 @@ TEST(vault_backup, check)
     fix_free(f);
 }
 
-/* Below level 7, vault backups are refused, and the error names the nodes that are too old. */
-TEST(vault_backup, needs_its_level)
-{
-    struct fix *f = fix_new(1);
-    Kluis__V1__BackupBeginRequest req = KLUIS__V1__BACKUP_BEGIN_REQUEST__INIT;
-
-    fix_raise(f, 1, KL_LEVEL_6);
-    make_vault(f, "from", false);
-    req.vault = TEXT("from");
-    CHECK_STATUS(call_status(f, BACKUPS "Begin", &req.base), KL_QUORUM);
-    fix_free(f);
-}
-
 /* ---- passing time, and unsuitable targets ---- */
 
 /* Runs all scheduled work that is due now. */

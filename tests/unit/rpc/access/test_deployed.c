@@ -2,7 +2,6 @@
  * Tests which principals may make the writes of a deployment, what those writes return, and what
  * the audit log records.
  */
-#include "server/core/level.h"
 #include "tests/unit/rpc/fixtures/delayed.h"
 #include "tests/unit/rpc/fixtures/people.h"
 
@@ -21,12 +20,10 @@ static void use_roles(struct fix *f, const char *vault)
 }
 
 /* Returns a cluster with the vaults "policies" and "roles". */
-static struct fix *cluster_new(uint32_t level)
+static struct fix *cluster_new(void)
 {
     struct fix *f = fix_new(1);
 
-    fix_raise(f, 0, level);
-    fix_raise(f, 1, level);
     make_vault(f, "policies", false);
     make_vault(f, "roles", false);
     use_roles(f, "roles");
@@ -141,7 +138,7 @@ TEST(deployed, who_may_write)
         {"no templates", "/", NULL, NULL},
         {"no keys", "/", "could_set_policy", "permission"},
     };
-    struct fix *f = cluster_new(KL_LEVEL_12);
+    struct fix *f = cluster_new();
 
     define(f, "no policies", "*", "Microsoft.KeyVault/vaults/accessPolicies/write", NULL);
     define(f, "only removes", "Microsoft.Authorization/*", "*/roleAssignments/write", NULL);
@@ -162,7 +159,7 @@ TEST(deployed, who_may_write)
 
 TEST(deployed, an_exclusion_limits_only_deployments_with_its_role)
 {
-    struct fix *f = cluster_new(KL_LEVEL_12);
+    struct fix *f = cluster_new();
     Kluis__V1__KeyCreateRequest req = key_in("roles");
     struct person p;
     char id[40];
@@ -178,20 +175,9 @@ TEST(deployed, an_exclusion_limits_only_deployments_with_its_role)
     fix_free(f);
 }
 
-TEST(deployed, needs_the_guard_of_level_12)
-{
-    struct fix *f = cluster_new(KL_LEVEL_11);
-    const struct person owner = holder(f, "owner", "Owner", "/");
-
-    check_secret(f, &owner, "policies", NULL);
-    people_policy(f, &owner, "policies", "set");
-    check_secret(f, &owner, "policies", "permission");
-    fix_free(f);
-}
-
 TEST(deployed, vault_switches_to_roles_before_apply)
 {
-    struct fix *f = cluster_new(KL_LEVEL_12);
+    struct fix *f = cluster_new();
     const struct person p = holder(f, "manager", "Contributor", "/");
     const Kluis__V1__SecretSetRequest req = secret_in("policies");
     struct delayed write = delayed_start(f, p.token, V1 "Secrets/Set", &req.base);
@@ -220,7 +206,7 @@ static void take_version(struct answer a, char version[33])
 
 TEST(deployed, key_is_made_once_and_not_handed_out)
 {
-    struct fix *f = cluster_new(KL_LEVEL_12);
+    struct fix *f = cluster_new();
     const struct person owner = holder(f, "owner", "Owner", "/");
     const Kluis__V1__KeyCreateRequest req = key_in("roles");
     struct delayed late = delayed_start(f, owner.token, V1 "Keys/Create", &req.base);
@@ -239,7 +225,7 @@ TEST(deployed, key_is_made_once_and_not_handed_out)
 
 TEST(deployed, rotation_policy_needs_its_own_permission)
 {
-    struct fix *f = cluster_new(KL_LEVEL_12);
+    struct fix *f = cluster_new();
     Kluis__V1__KeyCreateRequest req = key_in("roles");
     Kluis__V1__RotationPolicy policy = KLUIS__V1__ROTATION_POLICY__INIT;
     struct person p;

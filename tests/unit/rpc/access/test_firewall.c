@@ -1,8 +1,7 @@
 /*
- * Tests which routes a vault's firewall covers, its feature level, and its bound on stale reads.
+ * Tests which routes a vault's firewall covers, and its bound on stale reads.
  * The fixture's calls have no IP address. tests/cluster/access/test_firewall.py uses real ones.
  */
-#include "server/core/level.h"
 #include "server/core/records/firewall.h"
 #include "tests/unit/rpc/fixtures/groups.h"
 
@@ -122,15 +121,11 @@ TEST(firewall, a_restore_passes_only_for_a_caller_that_may_change_the_firewall)
     fix_free(f);
 }
 
-TEST(firewall, needs_level_13_and_its_own_method)
+TEST(firewall, needs_its_own_method)
 {
     struct fix *f = fix_new(1);
 
-    fix_raise(f, 0, KL_LEVEL_12);
-    fix_raise(f, 1, KL_LEVEL_12);
     make_vault(f, "team", false);
-    CHECK_STATUS(set_firewall(f, V1 "Vaults/UpdateWithFirewall", "Deny"), KL_QUORUM);
-    fix_raise(f, 1, KL_LEVEL_13);
     CHECK_STATUS(set_firewall(f, V1 "Vaults/Update", "Deny"), KL_INVALID_ARGUMENT);
     CHECK_STATUS(set_firewall(f, V1 "Vaults/UpdateWithFirewall", "Drop"), KL_INVALID_ARGUMENT);
     CHECK(!is_refused(f, kl_route_find(V1 "Secrets/List"), NULL));

@@ -268,27 +268,6 @@ static Kluis__V1__TrustedIssuer fetched_issuer(void)
     return issuer;
 }
 
-/* Below level 13, an older leader would ignore the new settings. */
-TEST(foreign, new_settings_need_level_13)
-{
-    struct fix *f = fix_new(1);
-    Kluis__V1__TrustSetRequest set = KLUIS__V1__TRUST_SET_REQUEST__INIT;
-    Kluis__V1__TrustedIssuer issuer = fetched_issuer();
-    char jwks[1024];
-
-    fix_raise(f, 0, 12);
-    set.issuer = &issuer;
-    CHECK_EQ(call_status(f, "/kluis.v1.Trust/Set", &set.base), KL_QUORUM);
-    write_jwks(jwks);
-    issuer.jwks = jwks;
-    CHECK_OK(call_status(f, "/kluis.v1.Trust/Set", &set.base));
-    issuer.groups_claim = TEXT("groups");
-    CHECK_EQ(call_status(f, "/kluis.v1.Trust/Set", &set.base), KL_QUORUM);
-    fix_raise(f, 0, 13);
-    CHECK_OK(call_status(f, "/kluis.v1.Trust/Set", &set.base));
-    fix_free(f);
-}
-
 static bool count_secret(void *arg, const Kluis__Store__ItemRecord *record)
 {
     *(int *)arg += strncmp(record->name, "issuer/", 7) == 0;
@@ -495,15 +474,14 @@ static void check_sign_on(struct fix *f, enum kl_status want, const char *text)
     kl_buf_wipe(&token);
 }
 
-/* An older leader would not know the link's subject, and a new user would be a duplicate. */
-TEST(sign_on, linked_user_needs_level_17)
+/* A new user would be a duplicate of the linked one. */
+TEST(sign_on, finds_a_linked_user)
 {
     struct fix *f = fix_new(1);
     Kluis__V1__PrincipalCreateRequest create = KLUIS__V1__PRINCIPAL_CREATE_REQUEST__INIT;
     Kluis__V1__Federated link = KLUIS__V1__FEDERATED__INIT;
     Kluis__V1__Federated *links[] = {&link};
 
-    fix_raise(f, 0, 16);
     add_provider(f);
     link.issuer = TEXT("corp");
     link.claim = TEXT("oid");
@@ -513,20 +491,8 @@ TEST(sign_on, linked_user_needs_level_17)
     create.federated = links;
     create.n_federated = 1;
     CHECK_OK(call_status(f, "/kluis.v1.Principals/Create", &create.base));
-    check_sign_on(f, KL_UNAUTHENTICATED, "below feature level 17");
-    fix_raise(f, 0, 17);
     check_sign_on(f, KL_OK, NULL);
     CHECK(!trail_has(f, "ann@corp"));
-    fix_free(f);
-}
-
-TEST(sign_on, needs_level_13)
-{
-    Kluis__V1__SignOnBeginRequest begin = KLUIS__V1__SIGN_ON_BEGIN_REQUEST__INIT;
-    struct fix *f = fix_new(1);
-
-    fix_raise(f, 0, 12);
-    CHECK_STATUS(call_status(f, "/kluis.v1.Identity/SignOnBegin", &begin.base), KL_QUORUM);
     fix_free(f);
 }
 

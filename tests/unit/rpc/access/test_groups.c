@@ -1,5 +1,4 @@
 /* Tests, through the dispatcher, local groups as assignees of roles and access policies. */
-#include "server/core/level.h"
 #include "server/identity/membership.h"
 #include "tests/unit/rpc/fixtures/delayed.h"
 #include "tests/unit/rpc/fixtures/groups.h"
@@ -77,20 +76,6 @@ static void fill(struct fix *f, struct person *group, const char *name, uint32_t
         CHECK_OK(fake_store_apply(f->stores[0], &command));
         kl_changes_free(changes);
     }
-}
-
-TEST(groups, need_level_13)
-{
-    Kluis__V1__PrincipalGroupCreateRequest req = KLUIS__V1__PRINCIPAL_GROUP_CREATE_REQUEST__INIT;
-    struct fix *f = fix_new(1);
-
-    fix_raise(f, 0, KL_LEVEL_12);
-    req.name = TEXT("team");
-    CHECK_STATUS(call_status(f, GROUPS "Create", &req.base), KL_QUORUM);
-    CHECK_EQ(stored(f, KL_ITEM_PRINCIPAL_NAME), 0);
-    fix_raise(f, 0, KL_LEVEL_13);
-    CHECK_OK(call_status(f, GROUPS "Create", &req.base));
-    fix_free(f);
 }
 
 /* The same token gains and loses the group's role or access policy with each change. */

@@ -105,24 +105,22 @@ static void set_disabled(struct scene *s, struct person *p, bool disabled)
 /* The purge is planned while its target is live, and applied after the target was deleted. */
 TEST(guards, purge_overlaps_delete)
 {
-    for (uint32_t level = KL_LEVEL_11; level <= KL_LEVEL_12; level++) {
-        struct scene s = scene_new(level, 1);
+    struct scene s = scene_new(KL_LEVEL_FLOOR, 1);
 
-        for (enum thing thing = SECRET; thing < THINGS; thing++) {
-            struct delayed purge = plan(&s, s.ann.token, "Purge", thing);
+    for (enum thing thing = SECRET; thing < THINGS; thing++) {
+        struct delayed purge = plan(&s, s.ann.token, "Purge", thing);
 
-            CHECK_OK(run(&s, ADMIN, "Delete", thing));
-            CHECK_STATUS(delayed_status(&purge), KL_NOT_ALLOWED);
-            CHECK_OK(run(&s, ADMIN, "Recover", thing));
-        }
-        fix_free(s.f);
+        CHECK_OK(run(&s, ADMIN, "Delete", thing));
+        CHECK_STATUS(delayed_status(&purge), KL_NOT_ALLOWED);
+        CHECK_OK(run(&s, ADMIN, "Recover", thing));
     }
+    fix_free(s.f);
 }
 
 /* The purge is planned while the vault is deleted, and applied after the vault was recovered. */
 TEST(guards, purge_overlaps_vault_recovery)
 {
-    struct scene s = scene_new(KL_LEVEL_11, 1);
+    struct scene s = scene_new(KL_LEVEL_FLOOR, 1);
     struct delayed purge;
 
     CHECK_OK(run(&s, ADMIN, "Delete", SECRET));
@@ -136,7 +134,7 @@ TEST(guards, purge_overlaps_vault_recovery)
 
 TEST(guards, approvals_raised_before_apply)
 {
-    struct scene s = scene_new(KL_LEVEL_12, 0);
+    struct scene s = scene_new(KL_LEVEL_FLOOR, 0);
     struct delayed purge;
 
     CHECK_OK(run(&s, ADMIN, "Delete", SECRET));
@@ -152,11 +150,11 @@ TEST(guards, approvals_raised_before_apply)
     fix_free(s.f);
 }
 
-/* A leader of an older release plans a purge that does not name the deletion, and the feature level
- * rises before it is applied. */
+/* The log of an earlier release may hold a purge that does not name the deletion, and that was
+ * planned before the feature level rose. */
 TEST(guards, apply_refuses_a_purge_without_state)
 {
-    struct scene s = scene_new(KL_LEVEL_12, 1);
+    struct scene s = scene_new(KL_LEVEL_FLOOR, 1);
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__ObjectPurge object = KLUIS__LOG__OBJECT_PURGE__INIT;
     Kluis__Log__VaultPurge vault = KLUIS__LOG__VAULT_PURGE__INIT;
@@ -178,7 +176,7 @@ TEST(guards, apply_refuses_a_purge_without_state)
 /* While the cluster's time stands still, two objects of one name have the same deletion time. */
 TEST(guards, approved_purge_spares_a_new_object)
 {
-    struct scene s = scene_new(KL_LEVEL_12, 1);
+    struct scene s = scene_new(KL_LEVEL_FLOOR, 1);
     struct delayed purge;
 
     s.f->wall_stands_ms = s.f->clock.wall_ms(s.f);
@@ -198,7 +196,7 @@ TEST(guards, approved_purge_spares_a_new_object)
 TEST(guards, retry_approves_no_later_object)
 {
     static const uint8_t request_id[KL_ID_LEN] = {9};
-    struct scene s = scene_new(KL_LEVEL_11, 1);
+    struct scene s = scene_new(KL_LEVEL_FLOOR, 1);
     Kluis__V1__SecretPurgeRequest req = KLUIS__V1__SECRET_PURGE_REQUEST__INIT;
     const struct ask ask = {
         .method = "/kluis.v1.Secrets/Purge", .request = &req.base, .request_id = request_id};
@@ -221,7 +219,7 @@ TEST(guards, retry_approves_no_later_object)
 
 TEST(guards, approver_must_keep_the_permission)
 {
-    struct scene s = scene_new(KL_LEVEL_11, 1);
+    struct scene s = scene_new(KL_LEVEL_FLOOR, 1);
 
     CHECK_OK(run(&s, ADMIN, "Delete", SECRET));
     CHECK_STATUS(run(&s, s.ann.token, "Purge", SECRET), KL_NOT_ALLOWED);
@@ -233,7 +231,7 @@ TEST(guards, approver_must_keep_the_permission)
 
 TEST(guards, approver_loses_its_policy_before_apply)
 {
-    struct scene s = scene_new(KL_LEVEL_12, 1);
+    struct scene s = scene_new(KL_LEVEL_FLOOR, 1);
     struct delayed purge;
 
     CHECK_OK(run(&s, ADMIN, "Delete", SECRET));
@@ -247,7 +245,7 @@ TEST(guards, approver_loses_its_policy_before_apply)
 
 TEST(guards, approver_must_exist_and_be_enabled)
 {
-    struct scene s = scene_new(KL_LEVEL_11, 1);
+    struct scene s = scene_new(KL_LEVEL_FLOOR, 1);
     Kluis__V1__PrincipalDeleteRequest gone = KLUIS__V1__PRINCIPAL_DELETE_REQUEST__INIT;
 
     CHECK_OK(run(&s, ADMIN, "Delete", VAULT));
@@ -306,7 +304,7 @@ static void check_listed(struct scene *s, const struct person *first, size_t oth
 TEST(guards, list_has_only_approvals_that_count)
 {
     for (enum thing thing = SECRET; thing < THINGS; thing++) {
-        struct scene s = scene_new(KL_LEVEL_11, 2);
+        struct scene s = scene_new(KL_LEVEL_FLOOR, 2);
 
         CHECK_OK(run(&s, ADMIN, "Delete", thing));
         CHECK_STATUS(run(&s, s.ann.token, "Purge", thing), KL_NOT_ALLOWED);
@@ -327,7 +325,7 @@ TEST(guards, list_has_only_approvals_that_count)
 /* An approval no longer counts after its token is removed from the configuration. */
 TEST(guards, approver_must_stay_in_the_configuration)
 {
-    struct scene s = scene_new(KL_LEVEL_11, 1);
+    struct scene s = scene_new(KL_LEVEL_FLOOR, 1);
     struct kl_auth *empty = NULL;
 
     CHECK_OK(run(&s, ADMIN, "Delete", SECRET));
@@ -342,7 +340,7 @@ TEST(guards, approver_must_stay_in_the_configuration)
 /* A write that an access policy allowed is refused once that policy no longer applies. */
 TEST(guards, write_loses_its_permission_before_apply)
 {
-    struct scene s = scene_new(KL_LEVEL_12, 0);
+    struct scene s = scene_new(KL_LEVEL_FLOOR, 0);
     Kluis__V1__VaultUpdateRequest rbac = KLUIS__V1__VAULT_UPDATE_REQUEST__INIT;
     struct delayed write;
 
@@ -366,7 +364,7 @@ TEST(guards, write_loses_its_permission_before_apply)
 /* A write that was allowed in one vault does not reach a new vault with the same name. */
 TEST(guards, vault_replaced_before_apply)
 {
-    struct scene s = scene_new(KL_LEVEL_12, 0);
+    struct scene s = scene_new(KL_LEVEL_FLOOR, 0);
     struct delayed secret;
     struct delayed vault;
     char id[40];
@@ -407,7 +405,7 @@ TEST(guards, only_the_seal_lifts_not_deletable)
 {
     static const struct kl_seal_view seal = {.token_key = token_key};
     static const uint8_t random[16] = {1};
-    struct scene s = scene_new(KL_LEVEL_11, 0);
+    struct scene s = scene_new(KL_LEVEL_FLOOR, 0);
     const struct person owner = people_first(s.f);
     char token[KL_OPERATOR_TOKEN_LEN + 8] = "Bearer ";
     uint8_t key[KL_KEY_LEN];

@@ -3,7 +3,6 @@
  * certificate assertions.
  */
 #include "server/auth/credentials.h"
-#include "server/core/level.h"
 #include "server/identity/cluster_key.h"
 #include "tests/unit/auth/jwt_fixture.h"
 #include "tests/unit/rpc/fixtures/people.h"
@@ -21,15 +20,6 @@ static const char password[] = "correct horse battery";
 /* The example of RFC 7636, appendix B. */
 static const char verifier[] = "dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk";
 static const char challenge[] = "E9Melhoa2OwvFrEMTJguCHaoeK1t8URWbuGJSstw-cM";
-
-static struct fix *at_level(uint32_t level)
-{
-    struct fix *f = fix_new(1);
-
-    fix_raise(f, 0, level);
-    fix_raise(f, 1, level);
-    return f;
-}
 
 static struct answer succeeds(struct fix *f, const char *method, const ProtobufCMessage *request)
 {
@@ -113,22 +103,21 @@ static bool rotate_key(struct fix *f, bool revoke)
     return ended;
 }
 
-/* Refresh tokens and client secrets outlive an upgrade and a rotation. Each revocation ends the
- * refresh tokens, also below level 12, where it reports that older nodes may still accept them. */
+/* Refresh tokens and client secrets outlive a rotation. Each revocation ends the refresh tokens, the
+ * first of which are authenticated with the digest key. */
 TEST(revoke, ends_refresh_tokens)
 {
     static char token[KL_TOKEN_MAX];
-    struct fix *f = at_level(KL_LEVEL_10);
+    struct fix *f = fix_new(1);
     struct person service = people_service(f, "job");
 
     add_ann(f);
     get_refresh_token(f, token);
     CHECK_OK(refresh(f, token));
-    CHECK(!rotate_key(f, true));
+    CHECK(rotate_key(f, true));
     CHECK_STATUS(refresh(f, token), KL_UNAUTHENTICATED);
 
     get_refresh_token(f, token);
-    fix_raise(f, 0, KL_LEVEL_12);
     CHECK(!rotate_key(f, false));
     CHECK_OK(refresh(f, token));
     CHECK(rotate_key(f, true));
@@ -386,23 +375,6 @@ TEST(revoke, overlapping_tries_get_one_client_secret)
     fix_free(f);
 }
 
-/* Below level 12 a retry may reach an older release, so the secret is derived as it is there. */
-TEST(revoke, client_secret_across_the_upgrade)
-{
-    struct fix *f = at_level(KL_LEVEL_11);
-    struct person p = people_service(f, "job");
-    struct addition add;
-    char again[80];
-
-    addition_init(f, &p, &add);
-    take_secret(fix_ask(f, &add.ask), p.secret);
-    fix_raise(f, 0, KL_LEVEL_12);
-    take_secret(fix_ask(f, &add.ask), again);
-    CHECK_STR(again, p.secret);
-    people_login(f, &p);
-    fix_free(f);
-}
-
 /* ---- certificate assertions ---- */
 
 static void add_certificate(struct fix *f, struct person *p)
@@ -469,23 +441,20 @@ TEST(revoke, short_assertion_can_be_reused)
 
 /* ---- the tokens of one credential ---- */
 
-/* Level 19 is that of a cluster during a rolling upgrade from release 0.19. */
-TEST(revoke, a_removal_ends_tokens_or_is_refused)
+TEST(revoke, a_removal_ends_tokens_unless_it_keeps_them)
 {
     static const char remove[] = "/kluis.v1.Principals/RemoveCredential";
     const Kluis__V1__WhoamiRequest me = KLUIS__V1__WHOAMI_REQUEST__INIT;
     Kluis__V1__PrincipalRemoveCredentialRequest req =
         KLUIS__V1__PRINCIPAL_REMOVE_CREDENTIAL_REQUEST__INIT;
-    struct fix *f = at_level(KL_LEVEL_17);
+    struct fix *f = fix_new(1);
     struct person rotated = people_service(f, "job");
     struct person stolen = people_with_new_secret(f, rotated);
 
     req.id = rotated.id;
     req.credential_id = rotated.credential_id;
-    CHECK_STATUS(call_status(f, remove, &req.base), KL_QUORUM);
     req.keep_tokens = true;
     CHECK_OK(call_status(f, remove, &req.base));
-    fix_raise(f, 0, KL_LEVEL_19);
     req.credential_id = stolen.credential_id;
     req.keep_tokens = false;
     CHECK_OK(call_status(f, remove, &req.base));
@@ -498,12 +467,10 @@ TEST(revoke, a_removal_ends_tokens_or_is_refused)
 TEST(revoke, a_full_list_revives_no_token)
 {
     const Kluis__V1__WhoamiRequest me = KLUIS__V1__WHOAMI_REQUEST__INIT;
-    struct fix *f = at_level(KL_LEVEL_17);
+    struct fix *f = fix_new(1);
     const struct person first = people_service(f, "job");
     struct person kept = people_with_new_secret(f, first);
 
-    CHECK_STATUS(people_revoke(f, &first), KL_QUORUM);
-    fix_raise(f, 0, KL_LEVEL_18);
     CHECK_OK(people_revoke(f, &first));
     for (int i = 0; i < 42; i++) {
         const struct person next = people_with_new_secret(f, first);

@@ -2,6 +2,7 @@
 #include "server/auth/exclusions.h"
 #include "server/core/level.h"
 #include "server/core/records/store_keys.h"
+#include "tests/unit/rpc/fixtures/old_records.h"
 #include "tests/unit/rpc/fixtures/people.h"
 
 #include <ctype.h>
@@ -468,31 +469,6 @@ TEST(roles, no_grant_outside_the_scopes)
     CHECK(kl_grant_reach(&grant) != 0);
 }
 
-/* Below level 12, a role restriction that older nodes would ignore is refused. */
-TEST(roles, limits_wait_for_level_12)
-{
-    struct fix *f = fix_new(1);
-    const struct spec scoped = {.name = "scoped", .action = "*", .scope = SUB_SCOPE};
-    const struct spec keeps = {.name = "keeps", .action = "*", .not_action = "*/delete"};
-    struct person p;
-    char id[40];
-
-    fix_raise(f, 0, KL_LEVEL_11);
-    fix_raise(f, 1, KL_LEVEL_11);
-    p = people_service(f, "app");
-    check_refused(f, scoped, KL_QUORUM, "level");
-    check_refused(f, keeps, KL_QUORUM, "level");
-    CHECK_EQ(assign(f, NULL, &p, DATA_ACCESS, "/"), KL_QUORUM);
-    define(f, (struct spec){.data = SECRETS "*", .not_data = SECRETS "delete", .scope = "/"}, "/",
-           id);
-    CHECK_OK(assign(f, NULL, &p, id, "/"));
-    fix_raise(f, 0, KL_LEVEL_12);
-    define(f, scoped, SUB_SCOPE, id);
-    define(f, keeps, "/", id);
-    CHECK_OK(assign(f, NULL, &p, DATA_ACCESS, "/"));
-    fix_free(f);
-}
-
 /* Key Vault Data Access Administrator can assign and remove the eight roles in Azure's condition
  * within its scope, and no other role. */
 TEST(roles, data_access_administrator)
@@ -539,20 +515,25 @@ TEST(roles, data_access_administrator)
 }
 
 /* Stores a role as an earlier release did, without today's checks. */
-static void store_old_role(struct fix *f, const char *id, const char *name)
+static void store_old_role(struct fix *f, struct spec s)
 {
     Kluis__Item__RoleDefinition role = KLUIS__ITEM__ROLE_DEFINITION__INIT;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
-    char *texts[] = {TEXT("*"), TEXT("*/delete")};
+    char *texts[] = {TEXT(s.action), TEXT(s.not_action), TEXT(s.data), TEXT(s.not_data)};
     struct kl_changes *changes = NULL;
 
-    role.id = TEXT(id);
-    role.name = TEXT(name);
+    role.id = TEXT(s.id);
+    role.name = TEXT(s.name);
     role.actions = &texts[0];
+    role.n_actions = s.action != NULL;
     role.not_actions = &texts[1];
-    role.n_actions = role.n_not_actions = 1;
+    role.n_not_actions = s.not_action != NULL;
+    role.data_actions = &texts[2];
+    role.n_data_actions = s.data != NULL;
+    role.not_data_actions = &texts[3];
+    role.n_not_data_actions = s.not_data != NULL;
     CHECK_OK(kl_changes_new(&kl_real_entropy, &changes));
-    kl_changes_put(changes, KL_ITEM_ROLE, id, NULL, &role.base);
+    kl_changes_put(changes, KL_ITEM_ROLE, s.id, NULL, &role.base);
     CHECK_OK(kl_changes_command(changes, &command));
     CHECK_OK(fake_store_apply(f->stores[0], &command));
     kl_changes_free(changes);
@@ -562,16 +543,14 @@ static void store_old_role(struct fix *f, const char *id, const char *name)
 TEST(roles, stored_by_an_earlier_release)
 {
     static const char old[] = "11111111-2222-3333-4444-555555555555";
-    struct fix *f = fix_new(1);
+    struct fix *f = fix_new_at(1, KL_LEVEL_11);
     struct person p;
     char id[40];
 
-    fix_raise(f, 0, KL_LEVEL_11);
-    fix_raise(f, 1, KL_LEVEL_11);
-    store_old_role(f, old, DATA_ACCESS);
+    store_old_role(
+        f, (struct spec){.id = old, .name = DATA_ACCESS, .action = "*", .not_action = "*/delete"});
+    old_upgrade(f);
     p = people_service(f, "app");
-    CHECK_EQ(assign(f, NULL, &p, old, "/"), KL_QUORUM);
-    fix_raise(f, 0, KL_LEVEL_12);
     CHECK_EQ(assign(f, NULL, &p, DATA_ACCESS, "/"), KL_INVALID_ARGUMENT);
     people_assign(f, &p, old, "/", id);
     CHECK_OK(assign(f, &p, &p, "8b54135c-b56d-4d72-a534-26097cfdc8d8", SUB_SCOPE));
@@ -582,34 +561,31 @@ TEST(roles, stored_by_an_earlier_release)
     fix_free(f);
 }
 
-/* Raising the feature level changes no stored role. An update at level 12 switches the role to
- * exact action matching. */
-TEST(roles, exact_once_stored_at_level_12)
+/* Raising the feature level changes no stored role. An update switches the role to exact action
+ * matching. */
+TEST(roles, exact_once_stored_again)
 {
-    struct fix *f = fix_new(1);
-    struct spec sets = {.name = "sets", .data = SECRETS "setSecret/action"};
-    struct spec others = {
-        .name = "others", .data = SECRETS "*", .not_data = SECRETS "setSecret/action"};
+    struct fix *f = fix_new_at(1, KL_LEVEL_11);
+    const struct spec sets = {.id = "11111111-2222-3333-4444-000000000001",
+                              .name = "sets",
+                              .data = SECRETS "setSecret/action"};
+    const struct spec others = {.id = "11111111-2222-3333-4444-000000000002",
+                                .name = "others",
+                                .data = SECRETS "*",
+                                .not_data = SECRETS "setSecret/action"};
     struct person setter, other;
-    char sets_id[40], others_id[40], id[40];
+    char id[40];
 
-    fix_raise(f, 0, KL_LEVEL_11);
-    fix_raise(f, 1, KL_LEVEL_11);
+    store_old_role(f, sets);
+    store_old_role(f, others);
+    old_upgrade(f);
     make_role_based(f);
     setter = people_service(f, "setter");
     other = people_service(f, "other");
-    define(f, sets, "/", sets_id);
-    define(f, others, "/", others_id);
-    people_assign(f, &setter, sets_id, "/", id);
-    people_assign(f, &other, others_id, "/", id);
-    check_refused(f, (struct spec){.data = SECRETS "update/action"}, KL_QUORUM, "level");
+    people_assign(f, &setter, sets.id, "/", id);
+    people_assign(f, &other, others.id, "/", id);
     check_writes(f, &setter, "roles", KL_OK, KL_OK);
     check_writes(f, &other, "roles", KL_FORBIDDEN, KL_FORBIDDEN);
-    fix_raise(f, 0, KL_LEVEL_12);
-    check_writes(f, &setter, "roles", KL_OK, KL_OK);
-    check_writes(f, &other, "roles", KL_FORBIDDEN, KL_FORBIDDEN);
-    sets.id = sets_id;
-    others.id = others_id;
     define(f, sets, "/", id);
     define(f, others, "/", id);
     check_writes(f, &setter, "roles", KL_OK, KL_FORBIDDEN);
@@ -829,18 +805,4 @@ TEST(roles, cluster_backup_changes_no_wildcard)
 
         CHECK_EQ(role_allows(&role, kl_route_of(KL_RPC(Cluster, BackupBegin))), cases[i].allowed);
     }
-}
-
-/* A role can name the backup action only when every node knows it. */
-TEST(roles, cluster_backup_waits_for_level_18)
-{
-    struct fix *f = fix_new(1);
-    char id[40];
-
-    fix_raise(f, 0, KL_LEVEL_17);
-    check_refused(f, (struct spec){.action = BACKUP}, KL_QUORUM, "level");
-    check_refused(f, (struct spec){.action = "*", .not_action = BACKUP}, KL_QUORUM, "level");
-    fix_raise(f, 0, KL_LEVEL_18);
-    define(f, (struct spec){.action = BACKUP}, "/", id);
-    fix_free(f);
 }

@@ -1,20 +1,12 @@
-/*
- * Tests which resource manager members the handlers store as written, and from which feature level
- * on.
- */
+/* Tests which resource manager members the handlers store as written. */
 #include "server/core/level.h"
+#include "tests/unit/rpc/fixtures/old_records.h"
 #include "tests/unit/rpc/fixtures/people.h"
 
 #define V1     "/kluis.v1."
 #define SKU    "properties.sku.name"
 #define BYPASS "properties.networkAcls.bypass"
 #define CHOSEN "aaaaaaaa-bbbb-4ccc-8ddd-eeeeeeeeeeee"
-
-static void raise_to(struct fix *f, uint32_t level)
-{
-    fix_raise(f, 0, level);
-    fix_raise(f, 1, level);
-}
 
 static struct answer update(struct fix *f, const struct person *who, const char *path,
                             const char *value)
@@ -47,20 +39,13 @@ static const Kluis__V1__Vault *vault_of(const struct answer *a)
     return ((const Kluis__V1__VaultUpdateResponse *)a->response)->vault;
 }
 
-TEST(written, a_vault_stores_nothing_new_below_level_12)
+TEST(written, a_vault_from_below_level_12_has_no_creator)
 {
-    struct fix *f = fix_new(1);
+    struct fix *f = fix_new_at(1, KL_LEVEL_11);
     struct answer a;
 
-    raise_to(f, KL_LEVEL_11);
-    make_vault(f, "kept", false);
-    a = update(f, NULL, BYPASS, "None");
-    CHECK_EQ(vault_of(&a)->n_written, 0);
-    assert_string_equal(vault_of(&a)->updated_by, "");
-    answer_free(&a);
-    check_refused(f, SKU, "Premium", KL_QUORUM);
-
-    raise_to(f, KL_LEVEL_12);
+    old_vault(f, "kept");
+    old_upgrade(f);
     a = update(f, NULL, SKU, "Premium");
     CHECK_EQ(vault_of(&a)->n_written, 1);
     assert_string_equal(vault_of(&a)->written[0]->value, "Premium");
@@ -122,14 +107,11 @@ static size_t set_storage_policy(struct fix *f)
     return n;
 }
 
-TEST(written, a_policy_without_permissions_is_stored_from_level_12_on)
+TEST(written, a_policy_without_permissions_is_stored)
 {
     struct fix *f = fix_new(1);
 
-    raise_to(f, KL_LEVEL_11);
     make_vault(f, "kept", false);
-    CHECK_EQ(set_storage_policy(f), 0);
-    raise_to(f, KL_LEVEL_12);
     CHECK_EQ(set_storage_policy(f), 1);
     fix_free(f);
 }

@@ -335,7 +335,7 @@ static void check_subject(struct fix *f, const char *wanted)
 
 TEST(certificate_names, a_new_subject_is_encoded_last_part_first)
 {
-    struct fix *f = web_fixture(KL_LEVEL_12);
+    struct fix *f = web_fixture(KL_LEVEL_FLOOR);
     Kluis__V1__CertificatePolicy policy = web_policy();
 
     policy.subject = TEXT("CN=web, PostalCode=1234, S=Utrecht, C=NL");
@@ -346,16 +346,17 @@ TEST(certificate_names, a_new_subject_is_encoded_last_part_first)
     fix_free(f);
 }
 
+/* A policy from below feature level 12 lacks subject_last_first. */
 TEST(certificate_names, an_earlier_subject_keeps_its_order_until_it_changes)
 {
-    struct fix *f = web_fixture(KL_LEVEL_11);
+    struct fix *f = web_fixture(KL_LEVEL_FLOOR);
     Kluis__V1__CertificatePolicy policy = web_policy();
+    Kluis__Store__CertificatePolicy old = web_stored_policy();
     struct answer a;
 
-    policy.subject = TEXT("CN=web, O=Shop");
     CHECK_OK(web_create(f, &policy));
-    check_subject(f, "/CN=web/O=Shop");
-    fix_raise(f, 1, KL_LEVEL_12);
+    old.subject = TEXT("CN=web, O=Shop");
+    web_store_policy(f, &old);
     web_renew(f);
     check_subject(f, "/CN=web/O=Shop");
     policy = read_policy(f, &a);
@@ -375,31 +376,9 @@ TEST(certificate_names, an_earlier_subject_keeps_its_order_until_it_changes)
 
 /* ---- IP addresses and URIs ---- */
 
-TEST(certificate_names, below_level_12_a_policy_has_nothing_new)
-{
-    struct fix *f = web_fixture(KL_LEVEL_11);
-    Kluis__V1__CertificatePolicy policy = web_policy();
-    EVP_PKEY *key = EVP_EC_gen("P-256");
-    char *uri = TEXT("spiffe://example.org/web");
-
-    CHECK_OK(web_import(f, key, EVERY_NAME, NULL));
-    policy.issuer = TEXT("self");
-    policy.written_empty = UINT32_MAX;
-    CHECK_OK(web_create(f, &policy));
-    policy.subject = TEXT("CN=web, PostalCode=1234");
-    CHECK_EQ(web_create(f, &policy), KL_QUORUM);
-    policy.subject = TEXT("CN=web, postalCode=1234");
-    CHECK_OK(web_create(f, &policy));
-    policy.uris = &uri;
-    policy.n_uris = 1;
-    CHECK_EQ(web_create(f, &policy), KL_QUORUM);
-    EVP_PKEY_free(key);
-    fix_free(f);
-}
-
 TEST(certificate_names, a_client_that_knows_no_uris_does_not_drop_them)
 {
-    struct fix *f = web_fixture(KL_LEVEL_12);
+    struct fix *f = web_fixture(KL_LEVEL_FLOOR);
     Kluis__V1__CertificatePolicy policy = web_policy();
     char *address = TEXT("2001:DB8:0::1");
     char *uri = TEXT("spiffe://example.org/web");
@@ -421,16 +400,31 @@ TEST(certificate_names, a_client_that_knows_no_uris_does_not_drop_them)
 
 /* ---- the operations of the key ---- */
 
+/* Gives the current version's key every operation, as the releases below feature level 12 did. */
+static void allow_all_operations(struct fix *f)
+{
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__ObjectUpdate op = KLUIS__LOG__OBJECT_UPDATE__INIT;
+
+    op.kind = KL_KIND_CERTIFICATE;
+    op.vault = TEXT("vault");
+    op.name = TEXT("web");
+    op.operations = kl_key_operations_of(KL_KEY_RSA);
+    command.op_case = KLUIS__LOG__COMMAND__OP_OBJECT_UPDATE;
+    command.object_update = &op;
+    CHECK_OK(fake_store_apply(f->stores[1], &command));
+}
+
 TEST(certificate_names, a_renewal_keeps_the_operations_of_an_earlier_key)
 {
-    struct fix *f = web_fixture(KL_LEVEL_11);
+    struct fix *f = web_fixture(KL_LEVEL_FLOOR);
     Kluis__V1__CertificatePolicy policy = web_policy();
     struct answer a;
 
     policy.key_type = TEXT("RSA");
     policy.reuse_key = true;
     CHECK_OK(web_create(f, &policy));
-    fix_raise(f, 1, KL_LEVEL_12);
+    allow_all_operations(f);
     web_renew(f);
     a = web_ask(f, "/kluis.v1.Keys/Get");
     CHECK_OK(a.st);

@@ -4,9 +4,6 @@
 
 #include <unistd.h>
 
-static const uint32_t levels[] = {KL_LEVEL_11, KL_LEVEL_NEWEST};
-enum { LEVELS = sizeof levels / sizeof levels[0] };
-
 static Kluis__V1__CertificatePolicy policy_of(bool exportable, bool reuse_key)
 {
     Kluis__V1__CertificatePolicy p = web_policy();
@@ -48,26 +45,24 @@ static bool has_key_of(struct fix *f, const X509 *earlier)
 
 TEST(exportable, not_by_reusing_the_key)
 {
-    for (size_t i = 0; i < LEVELS; i++) {
-        struct fix *f = web_fixture(levels[i]);
-        Kluis__V1__CertificatePolicy both = policy_of(true, true);
-        X509 *first;
+    struct fix *f = web_fixture(KL_LEVEL_NEWEST);
+    Kluis__V1__CertificatePolicy both = policy_of(true, true);
+    X509 *first;
 
-        CHECK_OK(create(f, false, false));
-        first = web_certificate(f);
-        CHECK_STATUS(web_create(f, &both), KL_INVALID_ARGUMENT);
-        CHECK_STATUS(web_set_policy(f, &both), KL_INVALID_ARGUMENT);
-        CHECK_OK(create(f, false, true));
-        CHECK(has_key_of(f, first) && !secret_has_key(f));
-        CHECK_STATUS(web_create(f, &both), KL_INVALID_ARGUMENT);
+    CHECK_OK(create(f, false, false));
+    first = web_certificate(f);
+    CHECK_STATUS(web_create(f, &both), KL_INVALID_ARGUMENT);
+    CHECK_STATUS(web_set_policy(f, &both), KL_INVALID_ARGUMENT);
+    CHECK_OK(create(f, false, true));
+    CHECK(has_key_of(f, first) && !secret_has_key(f));
+    CHECK_STATUS(web_create(f, &both), KL_INVALID_ARGUMENT);
 
-        both.curve = TEXT("P-384"); /* Changing the curve always generates a new key. */
-        CHECK_OK(web_set_policy(f, &both));
-        CHECK_OK(web_create(f, NULL));
-        CHECK(!has_key_of(f, first) && secret_has_key(f));
-        X509_free(first);
-        fix_free(f);
-    }
+    both.curve = TEXT("P-384"); /* Changing the curve always generates a new key. */
+    CHECK_OK(web_set_policy(f, &both));
+    CHECK_OK(web_create(f, NULL));
+    CHECK(!has_key_of(f, first) && secret_has_key(f));
+    X509_free(first);
+    fix_free(f);
 }
 
 TEST(exportable, a_new_or_exportable_key_can_be)
@@ -92,22 +87,20 @@ TEST(exportable, a_new_or_exportable_key_can_be)
 /* An earlier release accepted such a policy. It still renews, but without giving out the key. */
 TEST(exportable, not_by_a_stored_policy)
 {
-    for (size_t i = 0; i < LEVELS; i++) {
-        struct fix *f = web_fixture(levels[i]);
-        Kluis__Store__CertificatePolicy both = web_stored_policy();
-        X509 *first;
+    struct fix *f = web_fixture(KL_LEVEL_NEWEST);
+    Kluis__Store__CertificatePolicy both = web_stored_policy();
+    X509 *first;
 
-        CHECK_OK(create(f, false, false));
-        first = web_certificate(f);
-        both.reuse_key = true;
-        web_store_policy(f, &both);
-        web_renew(f);
-        CHECK(has_key_of(f, first) && !secret_has_key(f));
-        CHECK_OK(web_create(f, NULL));
-        CHECK(has_key_of(f, first) && !secret_has_key(f));
-        X509_free(first);
-        fix_free(f);
-    }
+    CHECK_OK(create(f, false, false));
+    first = web_certificate(f);
+    both.reuse_key = true;
+    web_store_policy(f, &both);
+    web_renew(f);
+    CHECK(has_key_of(f, first) && !secret_has_key(f));
+    CHECK_OK(web_create(f, NULL));
+    CHECK(has_key_of(f, first) && !secret_has_key(f));
+    X509_free(first);
+    fix_free(f);
 }
 
 TEST(exportable, not_by_a_policy_set_before_the_merge)
@@ -148,7 +141,7 @@ static bool merge_keeps_key(struct fix *f, bool exportable, bool reuse_key)
 
 TEST(exportable, other_issuers_reuse_the_key_but_never_export_it)
 {
-    struct fix *f = web_fixture(KL_LEVEL_11);
+    struct fix *f = web_fixture(KL_LEVEL_FLOOR);
 
     CHECK_OK(create(f, true, false));
     CHECK(merge_keeps_key(f, true, true) && secret_has_key(f));
@@ -160,7 +153,7 @@ TEST(exportable, other_issuers_reuse_the_key_but_never_export_it)
 
 TEST(exportable, not_by_importing_the_key_again)
 {
-    struct fix *f = web_fixture(KL_LEVEL_11);
+    struct fix *f = web_fixture(KL_LEVEL_FLOOR);
     Kluis__V1__CertificatePolicy closed = policy_of(false, false);
     Kluis__V1__CertificatePolicy open = policy_of(true, false);
     EVP_PKEY *key = EVP_EC_gen("P-256");
@@ -250,38 +243,31 @@ static enum kl_status race(struct fix *f, const char *method, const ProtobufCMes
 
 TEST(exportable, not_by_a_version_planned_earlier)
 {
-    for (size_t i = 0; i < LEVELS; i++) {
-        struct fix *f = web_fixture(levels[i]);
-        Kluis__V1__CertificateCreateRequest req = KLUIS__V1__CERTIFICATE_CREATE_REQUEST__INIT;
-        Kluis__V1__CertificatePolicy closed = policy_of(false, true);
-        Kluis__V1__CertificatePolicy open = policy_of(true, true);
+    struct fix *f = web_fixture(KL_LEVEL_NEWEST);
+    Kluis__V1__CertificateCreateRequest req = KLUIS__V1__CERTIFICATE_CREATE_REQUEST__INIT;
+    Kluis__V1__CertificatePolicy closed = policy_of(false, true);
+    Kluis__V1__CertificatePolicy open = policy_of(true, true);
 
-        CHECK_OK(create(f, true, false));
-        req.vault = TEXT("vault");
-        req.name = TEXT("web");
-        req.policy = &closed;
-        CHECK_STATUS(race(f, CERTIFICATES "Create", &req.base, &open), KL_INVALID_ARGUMENT);
-        CHECK(!secret_has_key(f));
-        fix_free(f);
-    }
+    CHECK_OK(create(f, true, false));
+    req.vault = TEXT("vault");
+    req.name = TEXT("web");
+    req.policy = &closed;
+    CHECK_STATUS(race(f, CERTIFICATES "Create", &req.base, &open), KL_INVALID_ARGUMENT);
+    CHECK(!secret_has_key(f));
+    fix_free(f);
 }
 
-/* Feature level 11 is already released, so at that level the state machine must still accept the
- * version. */
 TEST(exportable, not_by_a_policy_that_was_just_replaced)
 {
-    for (size_t i = 0; i < LEVELS; i++) {
-        struct fix *f = web_fixture(levels[i]);
-        Kluis__V1__CertificateSetPolicyRequest req =
-            KLUIS__V1__CERTIFICATE_SET_POLICY_REQUEST__INIT;
-        Kluis__V1__CertificatePolicy closed = policy_of(false, false);
+    struct fix *f = web_fixture(KL_LEVEL_NEWEST);
+    Kluis__V1__CertificateSetPolicyRequest req = KLUIS__V1__CERTIFICATE_SET_POLICY_REQUEST__INIT;
+    Kluis__V1__CertificatePolicy closed = policy_of(false, false);
 
-        CHECK_OK(create(f, true, false));
-        req.vault = TEXT("vault");
-        req.name = TEXT("web");
-        req.policy = &closed;
-        CHECK_OK(race(f, CERTIFICATES "SetPolicy", &req.base, NULL));
-        CHECK_EQ(secret_has_key(f), levels[i] < KL_LEVEL_12);
-        fix_free(f);
-    }
+    CHECK_OK(create(f, true, false));
+    req.vault = TEXT("vault");
+    req.name = TEXT("web");
+    req.policy = &closed;
+    CHECK_OK(race(f, CERTIFICATES "SetPolicy", &req.base, NULL));
+    CHECK(!secret_has_key(f));
+    fix_free(f);
 }

@@ -104,28 +104,26 @@ static bool web_has_key_of(struct fix *f, X509 *other)
 /* Only keyCompromise ends the reuse of a key, and it may follow another reason. */
 TEST(issuing, compromised_key_is_replaced)
 {
-    for (uint32_t level = KL_LEVEL_16; level <= KL_LEVEL_17; level++) {
-        Kluis__V1__CertificateRevokeRequest req = revocation_of_web("superseded");
-        struct fix *f = with_reused_key(level);
-        X509 *stolen = web_certificate(f);
-        struct answer a;
+    Kluis__V1__CertificateRevokeRequest req = revocation_of_web("superseded");
+    struct fix *f = with_reused_key(KL_LEVEL_FLOOR);
+    X509 *stolen = web_certificate(f);
+    struct answer a;
 
-        CHECK_OK(call_status(f, CERTIFICATES "Revoke", &req.base));
-        CHECK_OK(web_create(f, NULL));
-        CHECK_OK(web_create(f, NULL));
-        CHECK(web_has_key_of(f, stolen));
-        CHECK_OK(call_status(f, CERTIFICATES "Revoke", &req.base));
-        req.reason = TEXT("keyCompromise");
-        a = call(f, CERTIFICATES "Revoke", &req.base);
-        CHECK_OK(a.st);
-        CHECK_STR(((Kluis__V1__CertificateRevokeResponse *)a.response)->reason, "keyCompromise");
-        CHECK_EQ(((Kluis__V1__CertificateRevokeResponse *)a.response)->same_key_revoked, 2);
-        answer_free(&a);
-        (void)live(f, 25);
-        CHECK(!web_has_key_of(f, stolen));
-        X509_free(stolen);
-        fix_free(f);
-    }
+    CHECK_OK(call_status(f, CERTIFICATES "Revoke", &req.base));
+    CHECK_OK(web_create(f, NULL));
+    CHECK_OK(web_create(f, NULL));
+    CHECK(web_has_key_of(f, stolen));
+    CHECK_OK(call_status(f, CERTIFICATES "Revoke", &req.base));
+    req.reason = TEXT("keyCompromise");
+    a = call(f, CERTIFICATES "Revoke", &req.base);
+    CHECK_OK(a.st);
+    CHECK_STR(((Kluis__V1__CertificateRevokeResponse *)a.response)->reason, "keyCompromise");
+    CHECK_EQ(((Kluis__V1__CertificateRevokeResponse *)a.response)->same_key_revoked, 2);
+    answer_free(&a);
+    (void)live(f, 25);
+    CHECK(!web_has_key_of(f, stolen));
+    X509_free(stolen);
+    fix_free(f);
 }
 
 /* The entry leaves the list after its certificate has expired, but the key stays compromised. */

@@ -1,8 +1,4 @@
-/*
- * Tests that the order and spelling of a key's operations and policy are stored only from feature
- * level 12 on.
- */
-#include "server/core/level.h"
+/* Tests that the order and spelling of a key's operations and policy are stored. */
 #include "server/crypto/backup/blob.h"
 #include "tests/unit/rpc/fixtures/fixture.h"
 
@@ -12,11 +8,10 @@
 static char *reversed[] = {TEXT("verify"), TEXT("sign")};
 static char *usual[] = {TEXT("sign"), TEXT("verify")};
 
-static struct fix *vault_at(uint32_t level)
+static struct fix *with_vault(void)
 {
     struct fix *f = fix_new(1);
 
-    fix_raise(f, 1, level);
     make_vault(f, "vault", false);
     return f;
 }
@@ -92,35 +87,16 @@ static uint32_t backup_format(struct fix *f)
     return head.format;
 }
 
-TEST(key_spelling, level_11_accepts_it_and_stores_the_usual_form)
+TEST(key_spelling, is_kept)
 {
-    struct fix *f = vault_at(KL_LEVEL_11);
-
-    check_key(create(f, "SECP256K1", reversed), "sign", false);
-    check_key(update(f, reversed), "sign", false);
-    check_expiry(f, "P12M", "P1Y");
-    CHECK_EQ(backup_format(f), 2);
-    fix_raise(f, 1, KL_LEVEL_12);
-    check_key(update(f, reversed), "verify", false);
-    fix_free(f);
-}
-
-/* Earlier releases can restore every backup that has none of the new fields. */
-TEST(key_spelling, only_a_backup_with_new_fields_has_the_new_format)
-{
-    struct fix *f = vault_at(KL_LEVEL_12);
+    struct fix *f = with_vault();
 
     check_key(create(f, "P-256K", usual), "sign", false);
     check_expiry(f, "P1Y", "P1Y");
-    CHECK_EQ(backup_format(f), 2);
     check_key(update(f, reversed), "verify", false);
-    CHECK_EQ(backup_format(f), 4);
     check_key(update(f, usual), "sign", false);
-    CHECK_EQ(backup_format(f), 2);
     check_expiry(f, "P12M", "P12M");
-    CHECK_EQ(backup_format(f), 4);
     check_expiry(f, "P1Y", "P1Y");
-    CHECK_EQ(backup_format(f), 2);
     check_key(create(f, "SECP256K1", usual), "sign", true);
     CHECK_EQ(backup_format(f), 4);
     fix_free(f);

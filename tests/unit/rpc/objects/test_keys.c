@@ -404,17 +404,6 @@ TEST(keys, bad_input)
     without(f);
 }
 
-/* Keys need a higher feature level; the error names the node that must be upgraded. */
-TEST(keys, need_the_level)
-{
-    struct fix *f = fix_new(1);
-    Kluis__V1__KeyCreateRequest req = create_request("k", "EC");
-
-    make_vault(f, "vault", false);
-    CHECK_STATUS(call_status(f, KEYS "Create", &req.base), KL_QUORUM);
-    fix_free(f);
-}
-
 TEST(keys, random_bytes)
 {
     struct fix *f = with_vault();

@@ -243,9 +243,9 @@ static EVP_PKEY *requested_key(struct fix *f)
 }
 
 /* Returns a fixture in which AutoRenew has just been due for the merged certificate "web". */
-static struct fix *with_due_request(uint32_t level)
+static struct fix *with_due_request(void)
 {
-    struct fix *f = web_fixture(level);
+    struct fix *f = web_fixture(KL_LEVEL_FLOOR);
 
     CHECK_OK(make_certificate(f, "web", "Unknown", "P30D", 12));
     web_merge(f, NULL);
@@ -258,7 +258,7 @@ static struct fix *with_due_request(uint32_t level)
 /* A script that renews with Create still works, and the CSR of AutoRenew stays valid. */
 TEST(lifetimes, auto_renew_creates_a_request)
 {
-    struct fix *f = with_due_request(KL_LEVEL_15);
+    struct fix *f = with_due_request();
     EVP_PKEY *automatic = requested_key(f), *manual;
     X509 *cert = web_certificate(f);
 
@@ -280,7 +280,7 @@ TEST(lifetimes, auto_renew_creates_a_request)
 TEST(lifetimes, automatic_request_is_merged_or_superseded)
 {
     for (int way = 0; way < 3; way++) {
-        struct fix *f = with_due_request(KL_LEVEL_15);
+        struct fix *f = with_due_request();
         Kluis__V1__CertificatePolicy self = web_policy();
         EVP_PKEY *key = EVP_EC_gen("P-256");
 
@@ -299,7 +299,7 @@ TEST(lifetimes, automatic_request_is_merged_or_superseded)
 TEST(lifetimes, automatic_request_obeys_a_later_ban_on_export)
 {
     for (int banned = 0; banned < 2; banned++) {
-        struct fix *f = with_due_request(KL_LEVEL_15);
+        struct fix *f = with_due_request();
         Kluis__V1__CertificatePolicy policy = web_policy();
         ProtobufCBinaryData value;
         struct answer secret;
@@ -363,16 +363,6 @@ static void check_versions_after(struct fix *f, uint64_t days, size_t n)
 {
     live(f, days);
     CHECK_EQ(versions(f, CERTIFICATES "ListVersions", "web"), n);
-}
-
-TEST(lifetimes, level_14_has_no_ca_and_no_automatic_request)
-{
-    struct fix *f = with_due_request(KL_LEVEL_14);
-
-    CHECK(requested_key(f) == NULL);
-    CHECK_STATUS(make_ca(f, 12), KL_QUORUM);
-    CHECK_STATUS(make_issuer(f, "web"), KL_QUORUM);
-    fix_free(f);
 }
 
 /* Each renewal is checked against the issuer's current names. */
@@ -578,19 +568,6 @@ TEST(lifetimes, audit_record_has_the_revoked_serial_number)
     fix_free(f);
 }
 
-TEST(lifetimes, level_14_has_no_revocation)
-{
-    struct fix *f = web_fixture(KL_LEVEL_14);
-    const uint64_t before = fake_store_entries(f->stores[1]);
-    struct answer a = ask_list(f, "vault");
-
-    CHECK_STATUS(a.st, KL_NOT_FOUND);
-    CHECK_STATUS(revoke_in(f, "vault", SERIAL_A), KL_QUORUM);
-    CHECK_EQ(fake_store_entries(f->stores[1]), before);
-    answer_free(&a);
-    fix_free(f);
-}
-
 /* A deleted vault serves no list, and its lists are signed within an hour of its recovery. */
 TEST(lifetimes, list_of_a_deleted_vault)
 {
@@ -734,7 +711,7 @@ TEST(lifetimes, list_is_signed_after_a_vault_restore)
  * 18, the schedule does too. */
 TEST(lifetimes, list_is_signed_after_a_cluster_restore)
 {
-    struct fix *f = web_fixture(KL_LEVEL_17);
+    struct fix *f = web_fixture(KL_LEVEL_FLOOR);
     uint64_t number;
 
     CHECK_OK(make_ca(f, 120));

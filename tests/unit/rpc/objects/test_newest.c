@@ -1,6 +1,7 @@
 /* Tests listing the versions of an object in creation order, newest first. */
 #include "server/core/level.h"
 #include "tests/unit/rpc/fixtures/fixture.h"
+#include "tests/unit/rpc/fixtures/old_records.h"
 
 #define LIST_VERSIONS "/kluis.v1.Secrets/ListVersions"
 #define TEXT(s)       ((char *)(uintptr_t)(s))
@@ -65,7 +66,6 @@ TEST(newest, first)
     char ids[N + 1][33];
     struct answer a;
 
-    fix_raise(f, 1, KL_LEVEL_3);
     make_vault(f, "vault", false);
     make_vault(f, "copy", false);
     set_versions(f, ids, N);
@@ -96,7 +96,6 @@ TEST(newest, cost_what_they_are)
     char ids[N][33];
     struct answer a;
 
-    fix_raise(f, 1, KL_LEVEL_3);
     make_vault(f, "vault", false);
     set_versions(f, ids, N);
     fake_store_watch(f->stores[1], NULL, NULL);
@@ -121,7 +120,6 @@ TEST(newest, tokens)
     struct answer b;
     const char *token;
 
-    fix_raise(f, 1, KL_LEVEL_3);
     make_vault(f, "vault", false);
     set_versions(f, ids, 4);
     a = list(f, "vault", 2, "", true);
@@ -179,7 +177,6 @@ TEST(newest, replica_behind_the_list)
     struct answer a;
     struct answer b;
 
-    fix_raise(f, 1, KL_LEVEL_3);
     make_vault(f, "vault", false);
     set_versions(f, ids, 4);
     a = list(f, "vault", 2, "", true);
@@ -207,20 +204,22 @@ TEST(newest, replica_behind_the_list)
  * them are refused. */
 TEST(newest, of_older_versions)
 {
-    struct fix *f = fix_new(1);
+    struct fix *f = fix_new_at(1, KL_LEVEL_2);
     char ids[N][33];
     struct answer a;
 
-    fix_raise(f, 1, KL_LEVEL_2);
-    make_vault(f, "vault", false);
-    set_versions(f, ids, 1);
-    check_order(f, "vault", ids, 1); /* A single version is trivially in order. */
-    set_versions(f, ids + 1, 4);
+    old_vault(f, "vault");
+    old_vault(f, "single");
+    for (size_t i = 0; i < 5; i++) {
+        old_secret(f, "vault", "many", ids[i]);
+    }
+    old_secret(f, "single", "many", ids[N - 1]);
+    old_upgrade(f);
+    check_order(f, "single", ids + N - 1, 1); /* A single version is trivially in order. */
     a = list(f, "vault", 2, "", true);
     CHECK_STATUS(a.st, KL_UNIMPLEMENTED);
     CHECK_STR(a.reply->fields[0]->field, "newest_first");
     answer_free(&a);
-    fix_raise(f, 1, KL_LEVEL_3);
     set_versions(f, ids + 5, 3);
     /* The page can hold the three new versions and the predecessor of the oldest of them. */
     a = list(f, "vault", 4, "", true);

@@ -45,16 +45,12 @@ static void protect(struct fix *f, bool purge_protection, uint32_t approvals)
     CHECK_OK(call_status(f, "/kluis.v1.Vaults/Update", &req.base));
 }
 
-TEST(pending, request_of_an_earlier_level)
+TEST(pending, request_is_merged_after_a_recovery)
 {
-    struct fix *f = with_request(KL_LEVEL_11);
+    struct fix *f = with_request(KL_LEVEL_FLOOR);
 
     CHECK_OK(ask(f, CERTIFICATES "GetPolicy"));
     CHECK_STATUS(ask(f, CERTIFICATES "Get"), KL_NOT_FOUND);
-    CHECK_STATUS(ask(f, CERTIFICATES "Delete"),
-                 KL_QUORUM); /* The cluster must be upgraded first. */
-    fix_raise(f, 0, KL_LEVEL_12);
-    fix_raise(f, 1, KL_LEVEL_12);
     CHECK_OK(ask(f, CERTIFICATES "Delete"));
     CHECK_OK(ask(f, CERTIFICATES "Recover"));
     web_merge(f, "DNS:web");
@@ -64,7 +60,7 @@ TEST(pending, request_of_an_earlier_level)
 
 TEST(pending, purge_needs_approvals)
 {
-    struct fix *f = with_request(KL_LEVEL_12);
+    struct fix *f = with_request(KL_LEVEL_FLOOR);
 
     protect(f, false, 1);
     CHECK_OK(ask(f, CERTIFICATES "Delete"));
@@ -76,7 +72,7 @@ TEST(pending, purge_needs_approvals)
 /* The deletion of the request is planned while the certificate is live, and applied afterwards. */
 TEST(pending, purge_protection_keeps_the_key)
 {
-    struct fix *f = with_request(KL_LEVEL_12);
+    struct fix *f = with_request(KL_LEVEL_FLOOR);
     struct delayed late;
 
     late = plan(f, CERTIFICATES "DeleteRequest");
@@ -264,7 +260,7 @@ TEST(pending, request_with_the_longest_name_is_deleted_repeatedly)
 
 TEST(pending, delete_overlaps_merge)
 {
-    struct fix *f = with_request(KL_LEVEL_12);
+    struct fix *f = with_request(KL_LEVEL_FLOOR);
     struct delayed late = plan(f, CERTIFICATES "Delete");
 
     web_merge(f, "DNS:web");
@@ -277,7 +273,7 @@ TEST(pending, delete_overlaps_merge)
 /* A client of an earlier release cannot send the URIs back when it changes something else. */
 TEST(pending, policy_keeps_unmentioned_names)
 {
-    struct fix *f = with_request(KL_LEVEL_12);
+    struct fix *f = with_request(KL_LEVEL_FLOOR);
     Kluis__V1__CertificatePolicy policy = web_policy();
     char *uri = TEXT("spiffe://a/b");
     struct answer a;
@@ -296,7 +292,7 @@ TEST(pending, policy_keeps_unmentioned_names)
 
 TEST(pending, retry_after_merge)
 {
-    struct fix *f = with_request(KL_LEVEL_12);
+    struct fix *f = with_request(KL_LEVEL_FLOOR);
     Kluis__V1__CertificateSetPolicyRequest req = KLUIS__V1__CERTIFICATE_SET_POLICY_REQUEST__INIT;
     Kluis__V1__CertificatePolicy policy = web_policy();
     uint8_t id[KL_ID_LEN];
@@ -343,7 +339,7 @@ static enum kl_status purge_after(struct fix *f, uint64_t days)
 
 TEST(pending, retention_ends)
 {
-    struct fix *f = with_request(KL_LEVEL_12);
+    struct fix *f = with_request(KL_LEVEL_FLOOR);
 
     CHECK_OK(ask(f, CERTIFICATES "Delete"));
     CHECK_OK(purge_after(f, 91));

@@ -2,7 +2,6 @@
  * Tests every Secrets method except backup and restore through the dispatcher, with valid and
  * invalid input.
  */
-#include "server/core/level.h"
 #include "server/core/records/store_keys.h"
 #include "tests/unit/rpc/fixtures/fixture.h"
 
@@ -335,17 +334,7 @@ TEST(secret_set, changed_for_ever)
     fix_free(f);
 }
 
-static struct fix *with_conditions(void)
-{
-    struct fix *f = fix_new(1);
-
-    fix_raise(f, 0, KL_LEVEL_15);
-    fix_raise(f, 1, KL_LEVEL_15);
-    make_vault(f, "vault", false);
-    return f;
-}
-
-/* A condition is never dropped: it needs its own method, one valid form and feature level 15. */
+/* A condition is never dropped: it needs its own method and one valid form. */
 TEST(secret_set_if, refusals)
 {
     struct fix *f = with_vault();
@@ -355,8 +344,6 @@ TEST(secret_set_if, refusals)
     check_call(f, SET_IF, &req.base, KL_INVALID_ARGUMENT, "condition", "exactly one");
     req.if_missing = true;
     check_call(f, SET, &req.base, KL_INVALID_ARGUMENT, "condition", "SetIf");
-    check_call(f, SET_IF, &req.base, KL_QUORUM, "level", "level 15");
-    fix_raise(f, 1, KL_LEVEL_15);
     req.deploy = true;
     check_call(f, SET_IF, &req.base, KL_INVALID_ARGUMENT, "deploy", NULL);
     req.deploy = false;
@@ -410,7 +397,7 @@ static void race(struct fix *f, Kluis__V1__SecretSetRequest *req, char version[3
 
 TEST(secret_set_if, apply_decides)
 {
-    struct fix *f = with_conditions();
+    struct fix *f = with_vault();
     Kluis__V1__SecretSetRequest req = set_request("db", "");
     char first[33], second[33];
 
@@ -429,7 +416,7 @@ TEST(secret_set_if, apply_decides)
 /* A write that needs the secret does not create it again after a purge between plan and apply. */
 TEST(secret_set_if, purged_meanwhile)
 {
-    struct fix *f = with_conditions();
+    struct fix *f = with_vault();
     struct meddling m = {.f = f};
     char version[33];
 

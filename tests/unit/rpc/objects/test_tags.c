@@ -1,4 +1,4 @@
-/* Tests the limits on the number and length of secret and vault tags at each feature level. */
+/* Tests the limits on the number and length of secret and vault tags. */
 #include "server/core/level.h"
 #include "tests/unit/rpc/fixtures/fixture.h"
 
@@ -92,7 +92,6 @@ TEST(tags, of_secrets)
     struct tags *long_key = tags_new(513, 512);
     struct tags *long_value = tags_new(512, 513);
 
-    fix_raise(f, 1, KL_LEVEL_3);
     make_vault(f, "vault", false);
     check_set(f, t, 15, KL_OK, NULL, NULL);
     check_secret(f, "vault", t, 15);
@@ -151,8 +150,6 @@ TEST(tags, of_vaults)
     struct tags *long_key = tags_new(513, 256);
     struct tags *long_value = tags_new(512, 257);
 
-    fix_raise(f, 0, KL_LEVEL_3);
-    fix_raise(f, 1, KL_LEVEL_3);
     check_create(f, t, 51, KL_INVALID_ARGUMENT, "tags", "at most 50 tags");
     check_create(f, long_key, 1, KL_TOO_LARGE, "tags.key", "1 to 512 characters");
     check_create(f, long_value, 1, KL_TOO_LARGE, "tags.value", "0 to 256 characters");
@@ -169,43 +166,11 @@ TEST(tags, of_vaults)
     fix_free(f);
 }
 
-/* Below feature level 3, all nodes enforce the old limits: 15 tags, with keys of 512 bytes and
- * values of 256. */
-TEST(tags, before_level_3)
-{
-    struct fix *f = fix_new(1);
-    struct tags *most = tags_new(512 / CHARACTER, 256 / CHARACTER);
-    struct tags *long_key = tags_new(512 / CHARACTER + 1, 1);
-    struct tags *long_value = tags_new(1, 256 / CHARACTER + 1);
-
-    for (uint32_t level = KL_LEVEL_1; level < KL_LEVEL_3; level++) {
-        fix_raise(f, 0, level);
-        fix_raise(f, 1, level);
-        check_create(f, most, 16, KL_INVALID_ARGUMENT, "tags",
-                     "at most 15 tags are allowed; run kluis cluster upgrade");
-        check_create(f, long_key, 1, KL_TOO_LARGE, "tags.key", "1 to 512 bytes");
-        check_create(f, long_value, 1, KL_TOO_LARGE, "tags.value", "run kluis cluster upgrade");
-        if (level == KL_LEVEL_1) {
-            check_create(f, most, 15, KL_OK, NULL, NULL);
-        }
-        check_vault(f, most, 15);
-        check_update(f, most, 16, KL_INVALID_ARGUMENT, "tags", "run kluis cluster upgrade");
-        check_set(f, most, 15, KL_OK, NULL, NULL);
-        check_set(f, long_key, 1, KL_TOO_LARGE, "tags.key", "run kluis cluster upgrade");
-        check_set(f, long_value, 1, KL_TOO_LARGE, "tags.value", "0 to 256 bytes");
-        check_secret(f, "vault", most, 15);
-    }
-    free(most);
-    free(long_key);
-    free(long_value);
-    fix_free(f);
-}
-
 /* The metadata group's level rises first. Creating a vault in a group that has not followed yet
  * must wait and succeed on a retry, because a refusal would be stored permanently. */
 TEST(tags, while_levels_rise)
 {
-    struct fix *f = fix_new(1);
+    struct fix *f = fix_new_at(1, KL_LEVEL_2);
     struct tags *t = tags_new(1, 1);
     Kluis__V1__VaultCreateRequest req = KLUIS__V1__VAULT_CREATE_REQUEST__INIT;
     const uint8_t id[KL_ID_LEN] = {0xb0};
@@ -215,11 +180,11 @@ TEST(tags, while_levels_rise)
     req.name = TEXT("vault");
     req.tags = t->ptrs;
     req.n_tags = 50;
-    fix_raise(f, 0, KL_LEVEL_3);
+    fix_raise(f, 0, KL_LEVEL_FLOOR);
     a = fix_ask(f, &ask);
     CHECK_STATUS(a.st, KL_UNAVAILABLE);
     answer_free(&a);
-    fix_raise(f, 1, KL_LEVEL_3);
+    fix_raise(f, 1, KL_LEVEL_FLOOR);
     a = fix_ask(f, &ask);
     CHECK_OK(a.st);
     answer_free(&a);
@@ -228,7 +193,7 @@ TEST(tags, while_levels_rise)
     fix_free(f);
 }
 
-/* A backup with the larger tags restores completely, and is refused below feature level 3. */
+/* A backup with the largest tags restores completely. */
 TEST(tags, in_backups)
 {
     struct fix *f = fix_new(2);
@@ -240,8 +205,6 @@ TEST(tags, in_backups)
 
     south.name = TEXT("south");
     south.location = TEXT("south");
-    fix_raise(f, 1, KL_LEVEL_3);
-    fix_raise(f, 2, KL_LEVEL_2);
     make_vault(f, "vault", false);
     check_call(f, CREATE, &south.base, KL_OK, NULL, NULL);
     check_set(f, t, 15, KL_OK, NULL, NULL);
@@ -251,9 +214,6 @@ TEST(tags, in_backups)
     CHECK_OK(a.st);
     restore.vault = TEXT("south");
     restore.blob = ((Kluis__V1__SecretBackupResponse *)a.response)->blob;
-    check_call(f, "/kluis.v1.Secrets/Restore", &restore.base, KL_INVALID_ARGUMENT, "blob",
-               "kluis cluster upgrade");
-    fix_raise(f, 2, KL_LEVEL_3);
     check_call(f, "/kluis.v1.Secrets/Restore", &restore.base, KL_OK, NULL, NULL);
     check_secret(f, "south", t, 15);
     answer_free(&a);

@@ -1,6 +1,7 @@
 /* Tests deleting, listing, recovering and purging individual versions through the dispatcher. */
 #include "server/core/level.h"
 #include "tests/unit/rpc/fixtures/fixture.h"
+#include "tests/unit/rpc/fixtures/old_records.h"
 
 #include <sched.h>
 
@@ -299,15 +300,14 @@ TEST(versions, keep_the_newest_of_old_objects)
 {
     static char versions[250][33];
     static const size_t want[] = {249, 248, 247, 246};
-    struct fix *f = fix_new(1);
+    struct fix *f = fix_new_at(1, KL_LEVEL_1);
     struct answer a;
 
-    make_vault(f, "vault", false);
+    old_vault(f, "vault");
     for (size_t i = 0; i < 247; i++) {
-        set_secret(f, "vault", "db", "v", versions[i]);
+        old_secret(f, "vault", "db", versions[i]);
     }
-    fix_raise(f, 0, KL_LEVEL_NEWEST);
-    fix_raise(f, 1, KL_LEVEL_NEWEST);
+    old_upgrade(f);
     allow_version_deletion(f, "vault", true);
     for (size_t i = 247; i < 250; i++) {
         set_secret(f, "vault", "db", "v", versions[i]);
@@ -329,16 +329,15 @@ TEST(versions, keep_the_newest_of_old_objects)
 TEST(versions, newest_of_old_objects)
 {
     char versions[6][33];
-    struct fix *f = fix_new(1);
+    struct fix *f = fix_new_at(1, KL_LEVEL_1);
     Kluis__V1__SecretListVersionsRequest req = KLUIS__V1__SECRET_LIST_VERSIONS_REQUEST__INIT;
     Kluis__V1__VersionPurgeRequest purge;
 
-    make_vault(f, "vault", false);
+    old_vault(f, "vault");
     for (size_t i = 0; i < 4; i++) {
-        set_secret(f, "vault", "db", "v", versions[i]);
+        old_secret(f, "vault", "db", versions[i]);
     }
-    fix_raise(f, 0, KL_LEVEL_NEWEST);
-    fix_raise(f, 1, KL_LEVEL_NEWEST);
+    old_upgrade(f);
     allow_version_deletion(f, "vault", true);
     set_secret(f, "vault", "db", "v", versions[4]);
     set_secret(f, "vault", "db", "v", versions[5]);
@@ -456,21 +455,5 @@ TEST(versions, lists_continue)
               versions[N - 13]);
     answer_free(&first);
     answer_free(&second);
-    fix_free(f);
-}
-
-TEST(versions, needs_its_level)
-{
-    struct fix *f = fix_new(1);
-    Kluis__V1__VersionDeleteRequest req = delete_request("", 2);
-    char versions[2][33];
-
-    fix_raise(f, 1, KL_LEVEL_7);
-    make_vault(f, "vault", false);
-    set_secret(f, "vault", "db", "v", versions[0]);
-    set_secret(f, "vault", "db", "v", versions[1]);
-    check_call(f, SECRETS "DeleteVersion", &req.base, KL_QUORUM, NULL, NULL);
-    req = delete_request(versions[0], 0);
-    check_call(f, SECRETS "DeleteVersion", &req.base, KL_QUORUM, NULL, NULL);
     fix_free(f);
 }
