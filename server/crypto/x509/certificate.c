@@ -80,7 +80,8 @@ static enum kl_status check_ekus(const Kluis__Store__CertificatePolicy *policy,
     return KL_OK;
 }
 
-enum kl_status kl_certificate_check(Kluis__Store__CertificatePolicy *policy, struct kl_flaw *flaw)
+enum kl_status kl_certificate_check(Kluis__Store__CertificatePolicy *policy, bool keeps_dns_names,
+                                    struct kl_flaw *flaw)
 {
     enum kl_status st = kl_pkey_check(policy->key, flaw);
 
@@ -102,7 +103,7 @@ enum kl_status kl_certificate_check(Kluis__Store__CertificatePolicy *policy, str
         policy->key_usage = policy->key->type == KL_KEY_RSA ? DIGITAL_SIGNATURE | KEY_ENCIPHERMENT
                                                             : DIGITAL_SIGNATURE;
     }
-    st = kl_names_check(policy, flaw);
+    st = kl_names_check(policy, keeps_dns_names, flaw);
     st = st == KL_OK ? check_ekus(policy, flaw) : st;
     return st == KL_OK ? kl_subject_check(policy, flaw) : st;
 }

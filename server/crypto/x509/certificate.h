@@ -60,9 +60,9 @@ uint32_t kl_key_usage_of(const char *name);
 const char *kl_key_usage_name(uint32_t set, size_t nth);
 
 /* Fills in the defaults of the policy's X.509 and key properties and validates them. policy->key
- * must not be NULL. */
+ * must not be NULL. With keeps_dns_names, the DNS names are accepted as they are. */
 KL_MUST_USE enum kl_status kl_certificate_check(Kluis__Store__CertificatePolicy *policy,
-                                                struct kl_flaw *flaw);
+                                                bool keeps_dns_names, struct kl_flaw *flaw);
 /* Returns false if a value in the subject has a control character, escaped or not. */
 bool kl_certificate_subject_is_printable(const char *subject);
 /* Compares two subjects without regard to spacing, quoting, case and the names of their types. */

@@ -42,7 +42,7 @@ bool kl_subject_print(const X509_NAME *name, enum kl_subject_style style, char *
 /* Returns the policy's first alternative name, or NULL if it has none. */
 const char *kl_names_first(const Kluis__Store__CertificatePolicy *policy);
 KL_MUST_USE enum kl_status kl_names_check(const Kluis__Store__CertificatePolicy *policy,
-                                          struct kl_flaw *flaw);
+                                          bool keeps_dns_names, struct kl_flaw *flaw);
 /* Returns the policy's alternative names plus those that a renewal copies, or NULL on failure. */
 GENERAL_NAMES *kl_names_of(const Kluis__Store__CertificatePolicy *policy,
                            const struct kl_renewal *renewal);

@@ -148,10 +148,13 @@ static enum kl_status check_each(size_t n, char *const *names, const char *field
                          KL_POLICY_LIST_MAX);
 }
 
-enum kl_status kl_names_check(const Kluis__Store__CertificatePolicy *policy, struct kl_flaw *flaw)
+enum kl_status kl_names_check(const Kluis__Store__CertificatePolicy *policy, bool keeps_dns_names,
+                              struct kl_flaw *flaw)
 {
-    enum kl_status st =
-        check_names(policy->n_dns_names, policy->dns_names, "dns_names", false, flaw);
+    enum kl_status st = keeps_dns_names ? KL_OK
+                                        : check_names(policy->n_dns_names, policy->dns_names,
+                                                      "dns_names", false, flaw);
+
     st = st == KL_OK ? check_names(policy->n_emails, policy->emails, "emails", true, flaw) : st;
     st = st == KL_OK ? check_names(policy->n_upns, policy->upns, "upns", true, flaw) : st;
     st = st == KL_OK ? check_each(policy->n_ip_addresses, policy->ip_addresses, "ip_addresses",

@@ -252,18 +252,17 @@ static enum kl_status open_reused_key(struct kl_call *call, const Kluis__Store__
 }
 
 enum kl_status kl_certificate_keep_protection(struct kl_call *call,
+                                              const struct kl_object_records *now,
+                                              const Kluis__Store__CertificatePolicy *stored,
                                               Kluis__Store__CertificatePolicy *policy)
 {
-    const Kluis__Store__ObjectRecord *stored = NULL;
-    struct kl_object_records now;
     bool exportable = true;
-    enum kl_status st = kl_certificate_read_policies(call, &now, &stored);
+    enum kl_status st = KL_OK;
 
-    if (st == KL_OK && now.object != NULL) {
-        st = open_version(call, now.vault, now.object, now.version, NULL, &exportable);
+    if (now->object != NULL) {
+        st = open_version(call, now->vault, now->object, now->version, NULL, &exportable);
     }
-    policy->exportable =
-        policy->exportable && exportable && (stored == NULL || stored->certificate->exportable);
+    policy->exportable = policy->exportable && exportable && (stored == NULL || stored->exportable);
     return st;
 }
 
@@ -816,7 +815,7 @@ enum kl_status kl_plan_certificate_import(struct kl_call *call, struct kl_plan *
     st = st == KL_OK ? complete_policy(call, &i, &asked) : st;
     /* Validate the completed policy, because later versions are created from it. */
     if (st == KL_OK && given_policy(call) != NULL) {
-        st = kl_call_flaw(call, kl_certificate_check(&requested.policy, &flaw), &flaw);
+        st = kl_call_flaw(call, kl_certificate_check(&requested.policy, false, &flaw), &flaw);
     }
     st = st == KL_OK ? kl_issuer_check_policy(call, &requested.policy) : st;
     if (i.keeps_issuer && (st == KL_FORBIDDEN || st == KL_INVALID_ARGUMENT)) {

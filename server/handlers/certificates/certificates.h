@@ -105,9 +105,12 @@ void kl_certificate_inherit_names(const Kluis__Store__ObjectRecord *object,
  * key that is not exportable. */
 KL_MUST_USE enum kl_status
 kl_certificate_request_key(struct kl_call *call, const Kluis__Store__CertificatePolicy *policy);
-/* Makes the policy non-exportable if the stored or pending policy, or the current version, is. */
-KL_MUST_USE enum kl_status kl_certificate_keep_protection(struct kl_call *call,
-                                                          Kluis__Store__CertificatePolicy *policy);
+/* Makes the policy non-exportable if the stored or pending policy, or the current version, is.
+ * `stored` may be NULL. */
+KL_MUST_USE enum kl_status
+kl_certificate_keep_protection(struct kl_call *call, const struct kl_object_records *now,
+                               const Kluis__Store__CertificatePolicy *stored,
+                               Kluis__Store__CertificatePolicy *policy);
 /* Refuses a policy that kluis signs and that would reuse a non-exportable current key as exportable.
  * object and current are NULL if the certificate has no version yet. */
 KL_MUST_USE enum kl_status

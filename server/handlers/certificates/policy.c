@@ -177,14 +177,11 @@ static void keep_as_written(const Kluis__V1__CertificatePolicy *asked,
  * to right. Such a subject keeps that order while it is unchanged, so renewals keep the
  * distinguished name. With wants_ca, a certificate that does not exist yet becomes a CA.
  */
-static enum kl_status follow_stored(struct kl_call *call, bool wants_ca,
+static enum kl_status follow_stored(const Kluis__Store__CertificatePolicy *stored, bool wants_ca,
                                     Kluis__Store__CertificatePolicy *to)
 {
-    const Kluis__Store__ObjectRecord *object = NULL;
-    struct kl_object_records now;
     bool same = false;
-    enum kl_status st = kl_certificate_read_policies(call, &now, &object);
-    const Kluis__Store__CertificatePolicy *stored = object == NULL ? NULL : object->certificate;
+    enum kl_status st = KL_OK;
 
     /* subject_last_first also changes how doubled quotes are parsed. A subject with one component
      * and no doubled quotes does not need the flag. */
@@ -250,43 +247,38 @@ static bool same_list(size_t a_n, char *const *a, size_t b_n, char *const *b)
 
 /* Refuses an issuer that does not exist, unless the stored policy already names it. */
 static enum kl_status check_new_issuer(struct kl_call *call,
+                                       const Kluis__Store__CertificatePolicy *stored,
                                        const Kluis__Store__CertificatePolicy *policy)
 {
-    const Kluis__Store__ObjectRecord *stored = NULL;
-    struct kl_object_records now;
     struct kl_item issuer;
-    const enum kl_status st = kl_certificate_read_policies(call, &now, &stored);
 
-    return st == KL_OK &&
-                   (stored == NULL || strcasecmp(stored->certificate->issuer, policy->issuer) != 0)
-               ? kl_certificate_find_issuer(call, policy, &issuer)
-               : st;
+    if (stored != NULL && strcasecmp(stored->issuer, policy->issuer) == 0) {
+        return KL_OK;
+    }
+    return kl_certificate_find_issuer(call, policy, &issuer);
 }
 
-/* Works like kl_certificate_check(), but accepts the stored DNS names, because an imported
- * certificate may have more than a request can give. */
-static enum kl_status check_policy(struct kl_call *call, Kluis__Store__CertificatePolicy *policy)
+/* Accepts the stored DNS names, because an imported certificate may have more than a request can
+ * give. */
+static enum kl_status check_policy(struct kl_call *call,
+                                   const Kluis__Store__CertificatePolicy *stored,
+                                   Kluis__Store__CertificatePolicy *policy)
 {
-    const Kluis__Store__ObjectRecord *stored = NULL;
-    const size_t n = policy->n_dns_names;
+    const bool keeps_dns_names =
+        stored != NULL &&
+        same_list(policy->n_dns_names, policy->dns_names, stored->n_dns_names, stored->dns_names);
     struct kl_flaw flaw = {.field = ""};
-    struct kl_object_records now;
-    enum kl_status st = kl_certificate_read_policies(call, &now, &stored);
 
-    if (n > 1 && stored != NULL &&
-        same_list(n, policy->dns_names, stored->certificate->n_dns_names,
-                  stored->certificate->dns_names)) {
-        policy->n_dns_names = 1;
-    }
-    st = st == KL_OK ? kl_call_flaw(call, kl_certificate_check(policy, &flaw), &flaw) : st;
-    policy->n_dns_names = n;
-    return st;
+    return kl_call_flaw(call, kl_certificate_check(policy, keeps_dns_names, &flaw), &flaw);
 }
 
 enum kl_status kl_field_certificate(struct kl_call *call, const Kluis__V1__CertificatePolicy *asked,
                                     bool needs_name, struct kl_requested_policy *out)
 {
     static const Kluis__V1__CertificatePolicy none = KLUIS__V1__CERTIFICATE_POLICY__INIT;
+    const Kluis__Store__ObjectRecord *policies = NULL;
+    const Kluis__Store__CertificatePolicy *stored;
+    struct kl_object_records now;
     enum kl_status st;
 
     asked = asked == NULL ? &none : asked;
@@ -294,18 +286,25 @@ enum kl_status kl_field_certificate(struct kl_call *call, const Kluis__V1__Certi
     out->policy.key = &out->key;
     copy_rest(asked, &out->policy);
     st = set_key(call, asked, &out->key);
-    st = st == KL_OK && asked->keep_not_exportable
-             ? kl_certificate_keep_protection(call, &out->policy)
-             : st;
+    if (st == KL_OK) {
+        st = kl_certificate_read_policies(call, &now, &policies);
+    }
+    if (st != KL_OK) {
+        return st;
+    }
+    stored = policies == NULL ? NULL : policies->certificate;
+    if (asked->keep_not_exportable) {
+        st = kl_certificate_keep_protection(call, &now, stored, &out->policy);
+    }
     st = st == KL_OK ? set_issuer(call, asked->issuer, &out->policy) : st;
-    st = st == KL_OK && asked->strict ? check_new_issuer(call, &out->policy) : st;
+    st = st == KL_OK && asked->strict ? check_new_issuer(call, stored, &out->policy) : st;
     st = st == KL_OK ? set_type(call, asked->content_type, &out->policy) : st;
     st = st == KL_OK ? set_usage(call, asked, &out->policy) : st;
     if (st != KL_OK) {
         return st;
     }
     keep_as_written(asked, &out->policy);
-    st = follow_stored(call, needs_name && asked->ca, &out->policy);
+    st = follow_stored(stored, needs_name && asked->ca, &out->policy);
     st = st == KL_OK ? kl_issuer_admit(call, &out->policy) : st;
     st = st == KL_OK ? set_lifetime(call, asked, out) : st;
     if (st == KL_OK && needs_name && (asked->ca || out->policy.authority)) {
@@ -318,7 +317,7 @@ enum kl_status kl_field_certificate(struct kl_call *call, const Kluis__V1__Certi
         out->policy.ekus = out->ekus;
         out->policy.n_ekus = 2;
     }
-    return st == KL_OK && needs_name ? check_policy(call, &out->policy) : st;
+    return st == KL_OK && needs_name ? check_policy(call, stored, &out->policy) : st;
 }
 
 /* ---- comparison with the stored certificate ---- */
