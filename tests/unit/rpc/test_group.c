@@ -2,6 +2,7 @@
  * Tests the dispatcher on real single-node groups, with libraft, LevelDB and threads. The behaviour
  * that other tests show on in-memory groups must also hold here, including after a restart.
  */
+#include "server/core/level.h"
 #include "server/raft/group/rounds.h"
 #include "server/raft/host_uv.h"
 #include "server/rpc/transport/envelope.h"
@@ -172,6 +173,7 @@ static void init_group(struct kl_group *group)
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__GroupInit init = KLUIS__LOG__GROUP_INIT__INIT;
     Kluis__Store__GroupRecord record = KLUIS__STORE__GROUP_RECORD__INIT;
+    Kluis__Log__LevelRaise raise = KLUIS__LOG__LEVEL_RAISE__INIT;
 
     record.cluster_id = (ProtobufCBinaryData){KL_ID_LEN, cluster_id};
     record.geography = TEXT("lab");
@@ -179,6 +181,10 @@ static void init_group(struct kl_group *group)
     init.group = &record;
     command.op_case = KLUIS__LOG__COMMAND__OP_GROUP_INIT;
     command.group_init = &init;
+    propose(group, &command);
+    raise.level = KL_LEVEL_FLOOR;
+    command.op_case = KLUIS__LOG__COMMAND__OP_LEVEL_RAISE;
+    command.level_raise = &raise;
     propose(group, &command);
 }
 

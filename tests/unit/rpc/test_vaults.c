@@ -149,14 +149,14 @@ TEST(vault_create, bad_tags)
 {
     struct fix *f = fix_new(1);
     static char key513[514], value257[258];
-    char keys[16][4];
+    char keys[51][4];
     Kluis__V1__VaultCreateRequest req = KLUIS__V1__VAULT_CREATE_REQUEST__INIT;
-    Kluis__V1__Tag tags[16];
-    Kluis__V1__Tag *ptrs[16];
+    Kluis__V1__Tag tags[51];
+    Kluis__V1__Tag *ptrs[51];
 
     memset(key513, 'k', 513);
     memset(value257, 'v', 257);
-    for (unsigned i = 0; i < 16; i++) {
+    for (unsigned i = 0; i < 51; i++) {
         (void)snprintf(keys[i], sizeof keys[i], "k%u", i);
         tags[i] = (Kluis__V1__Tag)KLUIS__V1__TAG__INIT;
         tags[i].key = keys[i];
@@ -164,8 +164,8 @@ TEST(vault_create, bad_tags)
     }
     req.name = TEXT("tagged");
     req.tags = ptrs;
-    req.n_tags = 16;
-    check_call(f, CREATE, &req.base, KL_INVALID_ARGUMENT, "tags", "at most 15");
+    req.n_tags = 51;
+    check_call(f, CREATE, &req.base, KL_INVALID_ARGUMENT, "tags", "at most 50");
     req.n_tags = 2;
     tags[1].key = keys[0];
     check_call(f, CREATE, &req.base, KL_INVALID_ARGUMENT, "tags.key", "once");
@@ -181,7 +181,7 @@ TEST(vault_create, bad_tags)
     key513[512] = 0;
     value257[256] = 0;
     tags[1].key = key513;
-    req.n_tags = 15;
+    req.n_tags = 50;
     check_call(f, CREATE, &req.base, KL_OK, NULL, NULL);
     fix_free(f);
 }

@@ -707,8 +707,36 @@ TEST(lifetimes, list_is_signed_after_a_vault_restore)
     }
 }
 
-/* After the restore of an old cluster backup, the cluster time stays behind the clocks. Below level
- * 18, the schedule does too. */
+/* Stores the lag of the cluster time in the vault group, as its leader does. */
+static void store_lag(struct fix *f)
+{
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__ClockUpdate op = KLUIS__LOG__CLOCK_UPDATE__INIT;
+
+    op.calendar_ms = kl_clock_wall_ms(&f->calendar);
+    command.op_case = KLUIS__LOG__COMMAND__OP_CLOCK_UPDATE;
+    command.clock_update = &op;
+    CHECK_OK(fake_store_apply(f->stores[1], &command));
+}
+
+TEST(lifetimes, a_cluster_restore_wakes_the_authority)
+{
+    struct fix *f = web_fixture(KL_LEVEL_FLOOR);
+    uint64_t entries;
+
+    CHECK_OK(make_ca(f, 120));
+    live(f, 0);
+    entries = fake_store_entries(f->stores[1]);
+    live(f, 0);
+    CHECK_EQ(fake_store_entries(f->stores[1]), entries);
+    CHECK_OK(
+        kl_restore_wake_authorities(fake_store_kv(f->stores[1]), f->clock.wall_ms(f->clock.ctx)));
+    live(f, 0);
+    CHECK(fake_store_entries(f->stores[1]) > entries);
+    fix_free(f);
+}
+
+/* After the restore of an old cluster backup, the cluster time stays behind the clocks. */
 TEST(lifetimes, list_is_signed_after_a_cluster_restore)
 {
     struct fix *f = web_fixture(KL_LEVEL_FLOOR);
@@ -722,6 +750,7 @@ TEST(lifetimes, list_is_signed_after_a_cluster_restore)
     CHECK(list_seen(f, "vault", 30).expired);
     CHECK_OK(
         kl_restore_wake_authorities(fake_store_kv(f->stores[1]), f->clock.wall_ms(f->clock.ctx)));
+    store_lag(f);
     live(f, 0);
     CHECK(!list_seen(f, "vault", 30).expired);
     number = list_in(f, "vault").number;
