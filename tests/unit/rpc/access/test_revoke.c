@@ -441,7 +441,7 @@ TEST(revoke, short_assertion_can_be_reused)
 
 /* ---- the tokens of one credential ---- */
 
-TEST(revoke, a_removal_ends_tokens_unless_it_keeps_them)
+TEST(revoke, a_removal_ends_tokens_or_is_refused)
 {
     static const char remove[] = "/kluis.v1.Principals/RemoveCredential";
     const Kluis__V1__WhoamiRequest me = KLUIS__V1__WHOAMI_REQUEST__INIT;
