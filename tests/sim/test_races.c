@@ -165,7 +165,7 @@ static void check_key(struct world *w, const Kluis__V1__Certificate *certificate
 
 /* ---- applying ---- */
 
-static void sabotage(const struct world *w, struct kl_buf *packed)
+static void sabotage(const struct world *w, const struct state *now, struct kl_buf *packed)
 {
     Kluis__Log__Command *c = kluis__log__command__unpack(NULL, packed->len, packed->ptr);
 
@@ -175,7 +175,7 @@ static void sabotage(const struct world *w, struct kl_buf *packed)
         c->guard = NULL;
     }
     if (w->sabotage == PURGE_ANY_DELETION && c->op_case == KLUIS__LOG__COMMAND__OP_OBJECT_PURGE) {
-        c->object_purge->deleted_ms = 0;
+        c->object_purge->deleted_ms = now->deleted_ms[SECRET];
         if (c->guard != NULL) {
             c->guard->object_id.len = 0;
         }
@@ -183,7 +183,8 @@ static void sabotage(const struct world *w, struct kl_buf *packed)
     if (w->sabotage == DROP_PROTECTION && c->op_case == KLUIS__LOG__COMMAND__OP_VAULT_UPDATE) {
         c->vault_update->enable_purge_protection = false;
     }
-    packed->len = kluis__log__command__pack(c, packed->ptr); /* it has not grown */
+    kl_buf_clear(packed);
+    CHECK_OK(kl_pb_pack(&c->base, packed));
     kluis__log__command__free_unpacked(c, NULL);
 }
 
@@ -219,7 +220,7 @@ static void apply_one(struct world *w)
 
     w->f->wall_stands_ms++;
     if (w->sabotage != NONE) {
-        sabotage(w, &call->d.proposal->command);
+        sabotage(w, &before, &call->d.proposal->command);
     }
     delayed_apply(&call->d);
     after = read_state(w);
