@@ -386,20 +386,6 @@ bool kl_role_allows_something(const struct kl_role *role)
     return kl_role_permissions(role) != 0 || role_methods(role) != 0;
 }
 
-const char *kl_role_newer_exclusion(const struct kl_role *role)
-{
-    const uint64_t permission_mask =
-        kl_role_permissions(role); /* Releases before level 12 check only this mask. */
-
-    for (size_t i = 0; i < METHODS; i++) {
-        if ((permission_mask & BIT(methods[i].permission)) != 0 &&
-            excludes(role, kl_permission_is_data(methods[i].permission), methods[i].action)) {
-            return methods[i].action;
-        }
-    }
-    return NULL;
-}
-
 /* ---- Azure's roles ---- */
 
 static const char *const all[] = {"*"};

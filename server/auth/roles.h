@@ -86,8 +86,6 @@ KL_MUST_USE enum kl_status kl_role_scope_parse(const char *text, struct kl_realm
 bool kl_role_assignable_at(const struct kl_role *role, const struct kl_realm *place);
 /* Returns true if the role cannot be assigned at every scope. */
 bool kl_role_is_scoped(const struct kl_role *role);
-/* Returns an action that the role excludes but that a release before feature level 12 would allow, or NULL. */
-const char *kl_role_newer_exclusion(const struct kl_role *role);
 /* Returns true if an entry of the role's notActions takes away none of its management actions, but
  * matches a data action that it allows. */
 bool kl_role_misplaces_exclusion(const struct kl_role *role, const char *entry);

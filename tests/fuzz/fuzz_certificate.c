@@ -67,7 +67,7 @@ static void make_by(struct kl_bytes packed)
         st = kl_pkey_new(&wanted, NULL, NULL, &key);
         assert(st == KL_OK);
     }
-    st = kl_certificate_check(policy, &flaw);
+    st = kl_certificate_check(policy, false, &flaw);
     assert(st == KL_OK || (st == KL_INVALID_ARGUMENT && flaw.field[0] != '\0'));
     if (st == KL_OK &&
         kl_certificate_self(policy, NULL, key, NOW_S, NOW_S + YEAR_S, &der) == KL_OK) {

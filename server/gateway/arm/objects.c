@@ -7,7 +7,6 @@
 
 #include "common/key_types.h"
 #include "common/names.h"
-#include "server/handlers/vaults/deployed.h"
 
 #include <openssl/crypto.h>
 #include <strings.h>
@@ -591,8 +590,7 @@ void kl_arm_key_put(struct kl_exchange *x)
     key = get_key(x, vault, "", &heard);
     r.vault = vault->name;
     r.name = kl_data_arg(x, 3);
-    if ((heard.status == KL_NOT_FOUND || heard.status == KL_FORBIDDEN) && in_deployment(x) &&
-        kl_nodes_deploy_keys(x->o->node)) {
+    if ((heard.status == KL_NOT_FOUND || heard.status == KL_FORBIDDEN) && in_deployment(x)) {
         heard = deploy_key(x, &r, rotates ? &policy : NULL, &key);
     } else if (heard.status == KL_NOT_FOUND) {
         heard = make_key(x, vault, &r, rotates ? &policy : NULL, &key);

@@ -283,17 +283,6 @@ static void read_role(struct kl_exchange *x, Kluis__V1__RoleDefinition *role)
     kl_data_refuse_unread(x, x->json);
 }
 
-/* Returns the RPC method for storing a role. A role with restrictions has a method of its own. */
-static const struct kl_method *set_method(const Kluis__V1__RoleDefinition *definition)
-{
-    const struct kl_role role = role_of(definition);
-
-    return role.condition != NULL || kl_role_is_scoped(&role) ||
-                   kl_role_newer_exclusion(&role) != NULL
-               ? KL_RPC(Roles, SetLimitedDefinition)
-               : KL_RPC(Roles, SetDefinition);
-}
-
 /* Creates or replaces a custom role. A new role gets the id from the URL if that is a UUID;
  * otherwise the leader generates one. */
 void kl_arm_role_put(struct kl_exchange *x)
@@ -319,7 +308,7 @@ void kl_arm_role_put(struct kl_exchange *x)
             r.new_id = kl_arm_packed(at.id);
         }
         r.role = &role;
-        heard = kl_arm_call(x, set_method(&role), &r.base);
+        heard = kl_arm_call(x, KL_RPC(Roles, SetDefinition), &r.base);
     }
     json_decref(found);
     if (heard.status == KL_ALREADY_EXISTS) {

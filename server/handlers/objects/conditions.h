@@ -4,9 +4,8 @@
 
 #include "server/handlers/node_view.h"
 
-/* Returns true if every node's release knows conditional writes. */
-bool kl_nodes_know_conditions(const struct kl_node_view *node);
-/* Returns true if every node's release knows them for new versions of keys and certificates too. */
+/* Returns true if every node's release knows the conditions on new versions of keys and
+ * certificates. */
 bool kl_nodes_know_settings_conditions(const struct kl_node_view *node);
 
 #endif

@@ -71,25 +71,15 @@ static enum kl_status check_set(struct kl_call *call, const Kluis__V1__SecretSet
     return st == KL_OK ? kl_field_times(call, req->not_before_s, req->expires_s) : st;
 }
 
-static bool nodes_support(const struct kl_node_view *node, uint32_t level)
+bool kl_nodes_know_settings_conditions(const struct kl_node_view *node)
 {
     for (size_t i = 0; node->level != NULL && i < node->nodes_n; i++) {
         if ((node->nodes[i].marks & KL_NODE_REMOVED) == 0 &&
-            node->level(node->ctx, node->nodes[i].node_id) < level) {
+            node->level(node->ctx, node->nodes[i].node_id) < KL_LEVEL_20) {
             return false;
         }
     }
     return node->level != NULL;
-}
-
-bool kl_nodes_know_conditions(const struct kl_node_view *node)
-{
-    return nodes_support(node, KL_LEVEL_15);
-}
-
-bool kl_nodes_know_settings_conditions(const struct kl_node_view *node)
-{
-    return nodes_support(node, KL_LEVEL_20);
 }
 
 /* Checks that SetIf has one well-formed condition, and that Set has none. */

@@ -8,7 +8,6 @@
 #include "server/core/records/conditions.h"
 #include "server/handlers/keys/lifetimes.h"
 #include "server/handlers/objects/objects.h"
-#include "server/handlers/vaults/deployed.h"
 #include "server/handlers/vaults/purge_approvals.h"
 
 /* Gives access to the vault and object name, which all object requests have at the same offsets. */
@@ -18,17 +17,6 @@ static const Kluis__V1__SecretDeleteRequest *named(const struct kl_call *call)
 }
 
 /* ---- keys created by template deployments ---- */
-
-bool kl_nodes_deploy_keys(const struct kl_node_view *node)
-{
-    for (size_t i = 0; node->level != NULL && i < node->nodes_n; i++) {
-        if ((node->nodes[i].marks & KL_NODE_REMOVED) == 0 &&
-            node->level(node->ctx, node->nodes[i].node_id) < KL_LEVEL_12) {
-            return false;
-        }
-    }
-    return node->level != NULL;
-}
 
 /* Returns the request if the call creates a key, else NULL. */
 static const Kluis__V1__KeyCreateRequest *key_creation(const struct kl_call *call)

@@ -8,6 +8,7 @@
  */
 #include "server/handlers/vaults/audit.h"
 
+#include "proto/audit_search.h"
 #include "server/audit/audit.h"
 #include "server/core/level.h"
 #include "server/core/move/move.h"
@@ -307,9 +308,12 @@ bool kl_audit_may_have_copies(const struct kl_node_view *node)
 
 /* A node that no longer holds a vault cannot check the permissions for List. The cluster does not
  * remember every group of a vault, so after a move any other node may have records. */
-enum kl_status kl_audit_list_nodes(const struct kl_node_view *node, struct kl_arena *arena,
-                                   const struct kl_audit_query *query, uint64_t moved_ms,
-                                   Kluis__V1__AuditListResponse *r)
+/* Fills r->nodes for the vault that r->group and r->earlier_groups describe, or for the whole
+ * cluster if r->group is 0. moved_ms is the time of the vault's last move, or 0 if that is unknown.
+ * It reads this node's replica of the metadata group. */
+static enum kl_status list_nodes(const struct kl_node_view *node, struct kl_arena *arena,
+                                 const struct kl_audit_query *query, uint64_t moved_ms,
+                                 Kluis__V1__AuditListResponse *r)
 {
     struct node_list list = {node, arena, query, r};
     const size_t n = atomic_load(&node->nodes_n);
@@ -651,8 +655,7 @@ enum kl_status kl_plan_audit_list(struct kl_call *call, struct kl_plan *plan)
     page.r->vault_created_ms = vault->created_ms;
     page.r->may_search = may_search(call);
     st = kl_id_text(call->arena, vault->vault_id, &page.r->vault_id);
-    return st == KL_OK ? kl_audit_list_nodes(call->node, call->arena, &page.query, moved_ms, page.r)
-                       : st;
+    return st == KL_OK ? list_nodes(call->node, call->arena, &page.query, moved_ms, page.r) : st;
 }
 
 enum kl_status kl_plan_audit_search(struct kl_call *call, struct kl_plan *plan)
@@ -665,6 +668,6 @@ enum kl_status kl_plan_audit_search(struct kl_call *call, struct kl_plan *plan)
     if (st != KL_OK) {
         return st;
     }
-    return req->list_nodes ? kl_audit_list_nodes(call->node, call->arena, &page.query, 0, page.r)
+    return req->list_nodes ? list_nodes(call->node, call->arena, &page.query, 0, page.r)
                            : fill_page(call, &page);
 }
