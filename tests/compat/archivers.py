@@ -4,7 +4,7 @@ import json
 import re
 import sys
 
-from releases import LAST, Release, install, upgrade
+from releases import LastRelease, install, upgrade
 from archived_nodes import Archived
 from three_nodes import NODES, until
 
@@ -22,7 +22,7 @@ def expect(c, pattern, nodes=NODES):
 
 
 def main():
-    old = Release(LAST)
+    old = LastRelease()
     with Archived(*sys.argv[1:3]) as c:
         kluisd, kluis = c.kluisd_path, c.kluis_path
         c.kluisd_path, c.kluis_path = old.kluisd, old.kluis

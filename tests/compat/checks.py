@@ -5,7 +5,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from releases import LAST, Release
+from releases import LastRelease
 from three_nodes import NODES, STEADY_LEADER, TOP, Cluster, until
 
 
@@ -79,7 +79,7 @@ def the_upgrade_clears_the_findings():
     until("the checks to pass", lambda: {("restart",), ("feature_level",)} <= findings("passed"))
 
 
-OLD = Release(LAST)
+OLD = LastRelease()
 with Cluster(*sys.argv[1:3]) as cluster:
     KLUISD, cluster.kluisd_path = cluster.kluisd_path, OLD.kluisd
     RESTARTERS = [(OLD.source, OLD.kluis), (OLD.source, cluster.kluis_path), (TOP, cluster.kluis_path)]

@@ -2,7 +2,7 @@
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-from releases import LAST, Release
+from releases import LastRelease
 from client.test_forwarding import Hidden
 from three_nodes import NODES, SUBSCRIPTION, until
 
@@ -84,7 +84,7 @@ def check_vault_put(cluster):
 
 
 def main():
-    old = Release(LAST)
+    old = LastRelease()
     with Hidden(*sys.argv[1:3]) as cluster:
         current, cluster.kluisd_path = cluster.kluisd_path, old.kluisd
         cluster.create()

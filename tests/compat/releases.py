@@ -1,4 +1,4 @@
-"""Changes the release that a test cluster runs. `previous` builds the earlier releases."""
+"""Changes the release that a test cluster runs. `previous` builds the last release."""
 import os
 import signal
 import sys
@@ -10,13 +10,13 @@ from three_nodes import NODES, PATIENCE_S, until  # noqa: E402
 LAST = 19  # The feature level of the last release. Only its nodes and programs may work with this release.
 
 
-class Release:
-    """The build of the release with a feature level. The test exits with 77 without it."""
+class LastRelease:
+    """The build of the last release. The test exits with 77 without it."""
 
-    def __init__(self, level):
-        build = os.environ.get(f"KLUIS_PREVIOUS_{level}")
+    def __init__(self):
+        build = os.environ.get("KLUIS_PREVIOUS")
         if not build:
-            print(f"SKIPPED: KLUIS_PREVIOUS_{level} names no build of an earlier release")
+            print("SKIPPED: KLUIS_PREVIOUS names no build of the last release")
             sys.exit(77)
         self.source, self.kluisd, self.kluis = (os.path.realpath(f"{build}/{path}")
                                                 for path in ("source", "server/kluisd", "client/cli/kluis"))

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from releases import LAST, Release, install, upgrade
+from releases import LAST, LastRelease, install, upgrade
 from signing import sign
 from three_nodes import NODES, STEADY_LEADER, Cluster, run, until
 
@@ -157,7 +157,7 @@ def check_new_versions(cluster):
 
 
 def main():
-    old = Release(LAST)
+    old = LastRelease()
     with Cluster(*sys.argv[1:3]) as cluster:
         def serve(*leaders):
             """Takes the leaders of the metadata group and of the vault's group."""

@@ -3,7 +3,7 @@ import base64
 import sys
 from pathlib import Path
 
-from releases import LAST, Release, install
+from releases import LastRelease, install
 from replication.test_followers import DIGEST, Signers, check_changes_hold_at_once, sign
 from three_nodes import NODES, run, until
 
@@ -15,7 +15,7 @@ def check_commands(c, program):
 
 
 def main():
-    old = Release(LAST)
+    old = LastRelease()
     with Signers(*sys.argv[1:3]) as c:
         current, c.kluisd_path = c.kluisd_path, old.kluisd
         c.prepare()

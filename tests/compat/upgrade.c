@@ -1,9 +1,8 @@
 /*
  * Tests a rolling upgrade from the last release while clients write and read. No acknowledged write
  * may be lost or applied twice, no read may be stale, and all nodes must hold the same data during
- * and after the upgrade. Halfway through, one node is downgraded again. The nodes of older releases
- * are all stopped before this release opens their data. KLUIS_PREVIOUS and KLUIS_PREVIOUS_LEVEL name
- * the builds of those releases; without them the tests are skipped.
+ * and after the upgrade. Halfway through, one node is downgraded again. KLUIS_PREVIOUS names
+ * the build of the last release; without it the test is skipped.
  */
 #include "server/core/level.h"
 #include "tests/cluster/harness/harness.h"
@@ -17,12 +16,12 @@
 enum { NODES = 3, WRITES = 300, STOP_MS = 20000, AGREE_MS = 60000, CALL_MS = 30000 };
 enum { NEWEST = KL_LEVEL_NEWEST };
 
-static void old_program(const char *variable, char out[512])
+static void old_program(char out[512])
 {
-    const char *dir = getenv(variable);
+    const char *dir = getenv("KLUIS_PREVIOUS");
 
     if (dir == NULL) {
-        (void)printf("SKIPPED: %s names no build of an earlier release\n", variable);
+        (void)printf("SKIPPED: KLUIS_PREVIOUS names no build of the last release\n");
         exit(77);
     }
     (void)snprintf(out, 512, "%s/server/kluisd", dir);
@@ -111,36 +110,10 @@ static uint32_t level_of(struct cluster *c, struct kluis_client *client)
     return level;
 }
 
-/* Principals come with level 6: until then nothing is done, and a leader of this release says what is to be upgraded. */
-static void check_principals(struct kluis_client *client, uint32_t level)
-{
-    static char name[] = "app";
-    Kluis__V1__PrincipalCreateRequest req = KLUIS__V1__PRINCIPAL_CREATE_REQUEST__INIT;
-    uint8_t packed[16];
-    uint8_t *response = NULL;
-    size_t len;
-    enum kluis_status st;
-
-    req.name = name;
-    len = kluis__v1__principal_create_request__pack(&req, packed);
-    st = kluis_call(client, "/kluis.v1.Principals/Create", packed, len, true, NULL, CALL_MS,
-                    &response, &len);
-    if (st == KLUIS_OK) {
-        kluis_bytes_free(response, len);
-    }
-    print_message("principals at level %u: %s %s\n", level, kluis_status_name(st),
-                  st == KLUIS_OK ? "" : kluis_last_error());
-    if (st == KLUIS_QUORUM) {
-        CHECK(strstr(kluis_last_error(), "needs level 6: ") != NULL);
-    }
-    CHECK(level >= 6 ? st == KLUIS_OK : st == KLUIS_QUORUM || st == KLUIS_UNIMPLEMENTED);
-}
-
-/* Whatever releases make different things of, through the nodes that lead now: names in upper and lower case, tags
- * that fit and tags that only fit from level 3 on, a restore. All nodes hold the same afterwards. */
+/* Stores names in mixed case and long tags, and restores a secret, through the nodes that lead now.
+ * All nodes must hold the same data afterwards. */
 static void mix(struct cluster *c, struct kluis_client *client, struct workload *w, unsigned round)
 {
-    const bool level_3 = level_of(c, client) >= 3;
     static char longer[258];
     const struct kluis_tag fits = {"Key", "\xc3\xa9"};
     const struct kluis_tag long_value = {"key", memset(longer, 'v', sizeof longer - 1)};
@@ -160,14 +133,12 @@ static void mix(struct cluster *c, struct kluis_client *client, struct workload 
                  KLUIS_OK);
     }
     secret.tags = &long_value;
-    CHECK_EQ(kluis_secret_set(client, from, "Long", "v", 1, &secret, CALL_MS, NULL),
-             level_3 ? KLUIS_OK : KLUIS_TOO_LARGE);
+    CHECK_EQ(kluis_secret_set(client, from, "Long", "v", 1, &secret, CALL_MS, NULL), KLUIS_OK);
     CHECK_EQ(kluis_secret_backup(client, from, "db-password", CALL_MS, &blob), KLUIS_OK);
     CHECK_EQ(kluis_secret_restore(client, into, blob->data, blob->len, CALL_MS, NULL), KLUIS_OK);
-    check_shown(client, from, level_3 ? "Db-Password" : "db-password");
-    check_shown(client, into, level_3 ? "Db-Password" : "db-password");
+    check_shown(client, from, "Db-Password");
+    check_shown(client, into, "Db-Password");
     kluis_blob_free(blob);
-    check_principals(client, level_of(c, client));
     check_same(c, w);
 }
 
@@ -274,7 +245,7 @@ TEST(upgrade, node_by_node)
     char old[512];
     char new[512];
 
-    old_program("KLUIS_PREVIOUS_19", old);
+    old_program(old);
     new_program(new);
     c = old_cluster(old, new, &client);
     w = load(client, test_seed());
@@ -294,100 +265,4 @@ TEST(upgrade, node_by_node)
     raise_level(c, client, w);
     try_old_node(c, w, 0, old, new);
     finish(c, client, w);
-}
-
-/* Stops one node of an older release cleanly and kills the others, in the middle of a history. */
-static void all_at_once(const char *previous)
-{
-    struct cluster *c;
-    struct kluis_client *client;
-    struct workload *w;
-    char old[512];
-    char new[512];
-
-    old_program(previous, old);
-    new_program(new);
-    c = old_cluster(old, new, &client);
-    w = load(client, test_seed());
-    CHECK(workload_progress(w, WRITES));
-    mix(c, client, w, 0);
-    cluster_signal(c, 0, SIGTERM);
-    CHECK_EQ(cluster_wait(c, 0, STOP_MS), 0);
-    CHECK(workload_progress(w, WRITES));
-    for (unsigned node = 0; node < NODES; node++) {
-        cluster_kill(c, node);
-        cluster_set_program(c, node, new);
-    }
-    for (unsigned node = 0; node < NODES; node++) {
-        cluster_start(c, node);
-    }
-    CHECK(cluster_all_voters(c, client, 1, AGREE_MS));
-    CHECK(workload_progress(w, WRITES));
-    raise_level(c, client, w);
-    finish(c, client, w);
-}
-
-TEST(upgrade, of_level_1)
-{
-    all_at_once("KLUIS_PREVIOUS");
-}
-
-TEST(upgrade_between, of_level_2)
-{
-    all_at_once("KLUIS_PREVIOUS_2");
-}
-
-TEST(upgrade_between, of_level_3)
-{
-    all_at_once("KLUIS_PREVIOUS_3");
-}
-
-TEST(upgrade_between, of_level_4)
-{
-    all_at_once("KLUIS_PREVIOUS_4");
-}
-
-TEST(upgrade_between, of_level_5)
-{
-    all_at_once("KLUIS_PREVIOUS_5");
-}
-
-TEST(upgrade, of_level_10)
-{
-    all_at_once("KLUIS_PREVIOUS_10");
-}
-
-TEST(upgrade_between, of_level_11)
-{
-    all_at_once("KLUIS_PREVIOUS_11");
-}
-
-TEST(upgrade_between, of_level_12)
-{
-    all_at_once("KLUIS_PREVIOUS_12");
-}
-
-TEST(upgrade_between, of_level_13)
-{
-    all_at_once("KLUIS_PREVIOUS_13");
-}
-
-TEST(upgrade_between, of_level_18)
-{
-    all_at_once("KLUIS_PREVIOUS_18");
-}
-
-TEST(upgrade_between, of_level_14)
-{
-    all_at_once("KLUIS_PREVIOUS_14");
-}
-
-TEST(upgrade, of_level_15)
-{
-    all_at_once("KLUIS_PREVIOUS_15");
-}
-
-TEST(upgrade, of_level_17)
-{
-    all_at_once("KLUIS_PREVIOUS_17");
 }

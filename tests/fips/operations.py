@@ -1,7 +1,7 @@
 """Runs the main operations on nodes and clients that have only OpenSSL's FIPS and base providers.
 
-Usage: operations.py KLUISD KLUIS KLUISD_18, on a machine with the FIPS module. KLUISD_18 is the release of feature
-level 18. The openssl command checks the results.
+Usage: operations.py KLUISD KLUIS SHIFTED_CLOCK, on a machine with the FIPS module. The openssl command checks the
+results.
 """
 import base64
 import hashlib
@@ -12,17 +12,18 @@ import subprocess
 import sys
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "cluster"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "compat/recorded"))
+from recording import PASSWORD, Recording, preload  # noqa: E402
 from three_nodes import NODES, Cluster, run, until  # noqa: E402
 
-PASSWORD = "an example password"
 POLICY = "FIPS policy forbids"
 DIGEST = base64.b64encode(hashlib.sha256(b"text").digest()).decode()
 
 
 def openssl(command):
     """Runs openssl without the policy, as on another machine."""
-    return run("openssl", *command.split(), env={"PATH": os.environ["PATH"]})
+    env = {name: value for name, value in os.environ.items() if name != "OPENSSL_CONF"}
+    return run("openssl", *command.split(), env=env)
 
 
 def use_fips(cluster, properties="default_properties = fips=yes"):
@@ -64,21 +65,21 @@ def logs_in(cluster, name):
     cluster.attempt("logout", login(cluster, name)[1])
 
 
-def create_certificate(cluster, name, **policy):
+def create_certificate(cluster, name, vault="team", **policy):
     policy.setdefault("issuerParameters", {"name": "Self"})
     policy.setdefault("x509CertificateProperties", {"subject": f"CN={name}.example.com"})
-    cluster.kluis(f"certificate create --vault-name team --name {name} --policy", json.dumps(policy))
+    cluster.kluis(f"certificate create --vault-name {vault} --name {name} --policy", json.dumps(policy))
 
 
-def create_authority(cluster, curve):
-    create_certificate(cluster, "root", keyProperties={"keyType": "EC", "curve": curve, "exportable": False},
+def create_authority(cluster, vault="team"):
+    create_certificate(cluster, "root", vault, keyProperties={"keyType": "EC", "curve": "P-256", "exportable": False},
                        x509CertificateProperties={"subject": "CN=Example CA", "basicConstraints": {"ca": True}})
 
 
-def agent(name):
+def agent(name, vault="team"):
     """Returns the command that writes the certificate in all of the agent's formats."""
     entry = {"certificate": name, "key": "agent.key", "chain": "agent.crt", "pfx": "agent.pfx"}
-    Path("agent.json").write_text(json.dumps({"vault": "team", "files": [entry]}))
+    Path("agent.json").write_text(json.dumps({"vault": vault, "files": [entry]}))
     return "agent --config agent.json --once"
 
 
@@ -132,7 +133,7 @@ def test_encryption(cluster):
 
 
 def test_certificates(cluster):
-    create_authority(cluster, "P-256")
+    create_authority(cluster)
     cluster.kluis("certificate issuer create --vault-name team --issuer-name internal --provider-name Kluis "
                   "--ca root --dns-names *.example.com --max-lifetime P90D")
     create_certificate(cluster, "web", issuerParameters={"name": "internal"})
@@ -229,46 +230,29 @@ def new_cluster(cluster):
 
 
 def changed_policy(cluster):
-    """A cluster of an earlier release changes to the policy, which here consists only of the providers, and back."""
-    cluster.kluisd_path = sys.argv[3]
-    cluster.create()
-    cluster.kluis("vault create --name team")
-    cluster.kluis("principal create --kind user --name ann --password-file password")
-    cluster.kluis("key create --vault-name team --name koblitz --kty EC --curve P-256K")
-    create_certificate(cluster, "web")
-    create_authority(cluster, "P-256K")
-    cluster.kluis("certificate issuer create --vault-name team --issuer-name internal --provider-name Kluis "
-                  "--ca root --dns-names *.example.com --max-lifetime P90D")
-    create_certificate(cluster, "leaf", issuerParameters={"name": "internal"})
-    leaf = cluster.kluis("certificate show --vault-name team --name leaf")["version"]
-    sign = f"key sign --vault-name team --name koblitz --algorithm ES256K --digest {DIGEST}"
-
+    """The recorded cluster of level 17 changes to the policy, which here consists only of the providers, and back."""
+    vault = "--vault-name koblitz"
+    sign = f"key sign {vault} --name koblitz --algorithm ES256K --digest {DIGEST}"
     use_fips(cluster, properties="")
-    refused(cluster, agent("web"))  # The nodes still write 3DES.
-    cluster.kluisd_path = sys.argv[1]
+    cluster.serve(*NODES)
     for n in NODES:
-        cluster.kill(n)
-    restart(cluster)
-    for n in NODES:
-        until("a write", lambda: cluster.succeeds(f"secret set --vault-name team --name from-{n} --value v "
+        until("a write", lambda: cluster.succeeds(f"secret set {vault} --name from-{n} --value v "
                                                   f"--endpoint {cluster.endpoint(n)}"), cluster.last_log_lines)
-    cluster.kluis(agent("web"))
+    cluster.kluis(agent("web", "koblitz"))
     refused(cluster, sign)
-    refused(cluster, "key rotate --vault-name team --name koblitz")
-    refused(cluster, "certificate create --vault-name team --name leaf", "replace the CA")
-    revoke = "certificate revoke --vault-name team --ca root --name leaf"
+    refused(cluster, f"key rotate {vault} --name koblitz")
+    refused(cluster, f"certificate create {vault} --name leaf", "replace the CA")
+    leaf = cluster.kluis(f"certificate show {vault} --name leaf")["version"]
+    revoke = f"certificate revoke {vault} --ca root --name leaf"
     refused(cluster, f"{revoke} --version {leaf}", "replace the CA")
-    create_authority(cluster, "P-256")  # A new version leaves the list of the old key to be signed.
-    create_certificate(cluster, "leaf", issuerParameters={"name": "internal"})
+    create_authority(cluster, "koblitz")  # A new version leaves the list of the old key to be signed.
+    create_certificate(cluster, "leaf", "koblitz", issuerParameters={"name": "internal"})
     refused(cluster, revoke, "replace the CA")
-    cluster.kluis("key backup --vault-name team --name koblitz --file koblitz.backup")
+    cluster.kluis(f"key backup {vault} --name koblitz --file koblitz.backup")
     messages = [refused(cluster, command, "reset the password", env)
                 for command, env in (login(cluster, "ann"), login(cluster, "bob"))]
     assert messages[0] == messages[1], "the message reveals which user exists"
-    reset = "principal update --id ann --password-file password"
-    refused(cluster, reset, "needs level 19")
-    until("the level to rise", lambda: cluster.succeeds("cluster upgrade"))
-    cluster.kluis(reset)
+    cluster.kluis("principal update --id ann --password-file password")
     logs_in(cluster, "ann")
 
     use_default(cluster)
@@ -278,8 +262,12 @@ def changed_policy(cluster):
     print("ok changed_policy")
 
 
-for scenario in new_cluster, changed_policy:
-    with Cluster(*sys.argv[1:3]) as nodes:
-        nodes.cluster_settings = "rsa1_5 = yes\n"
-        Path("password").write_text(PASSWORD)
-        scenario(nodes)
+preload(sys.argv[3])
+with Cluster(*sys.argv[1:3]) as nodes:
+    nodes.cluster_settings = "rsa1_5 = yes\n"
+    Path("password").write_text(PASSWORD)
+    new_cluster(nodes)
+with Recording("level-17", *sys.argv[1:3]) as nodes:
+    nodes.unpack()
+    Path("password").write_text(PASSWORD)
+    changed_policy(nodes)

@@ -53,7 +53,9 @@ DEFAULT_CLUSTERS = set("""agent archive audit_repeats firewall followers moves r
 # The other tests that start at a later tier than their suite, because they need the most CPU time.
 LATER_TIER = {
     **dict.fromkeys(["sim.sim_cuts", "sim.sim_four_regions", "sim.sim_bad_links", "sim.sim_joining"], Tier.FULL),
-    **dict.fromkeys("""compat.compat_answers compat.compat_upgrade_between
+    **dict.fromkeys("""recorded.compat_level_1 recorded.compat_level_10 recorded.compat_level_15
+        recorded.compat_level_17 recorded.compat_behind""".split(), Tier.FULL),
+    **dict.fromkeys("""compat.compat_answers
         threaded.test_rpc_guards threaded.test_rpc_identity threaded.test_rpc_namesakes""".split(), Tier.SOAK),
 }
 # These slow fuzz targets try 200 mutations of each input, and their 2,000 only with --soak.
@@ -62,9 +64,6 @@ FEWER_MUTATIONS = {"fuzz.fuzz_command", "fuzz.fuzz_record"}
 FIXED_SEED = "1"
 # A test that shares the processors gets this multiple of its TIMEOUT before it counts as hung.
 SHARED_SLOWDOWN = 3
-
-# The feature levels of the earlier releases that each tier builds. No release ended at 6, 7, 8 or 9.
-LEVELS = {Tier.FULL: [1, 10, 15, 17, 19], Tier.SOAK: [1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 17, 18, 19, 20]}
 
 PRODUCT = ["proto/all", "common/all", "server/all", "client/all", "deploy/all"]
 # --full runs none of these programs, but checks that they can be built.
@@ -127,7 +126,7 @@ def soak_tier_scripts() -> Iterator[Job]:
     yield Job("packages.run", ["tests/packages/run"], 5400, alone=True)
     yield Job("portable.run", ["tests/portable/run"], 7200, alone=True)
     yield Job("setup.run", ["tests/setup/run"], 7200, alone=True)
-    yield script("fips.run", 3600, "tests/fips/run", alone=True)
+    yield script("fips.run", 3600, "tests/fips/run", "shifted_clock", alone=True)
     yield script("seals.run", 3600, "tests/seals/run build/release", alone=True)
     first_seed = os.environ.get("KLUIS_SEED") or random.randrange(1, 2 ** 31)
     simulator = f"build/release/tests/sim/kluis-sim --jobs {CORES} --from {first_seed}"
@@ -165,16 +164,17 @@ def scripts(tier: Tier) -> Iterator[Job]:
         yield from soak_tier_scripts()
 
 
-def use_earlier_releases(job: Job, tier: Tier) -> None:
-    """Gives a job the builds of earlier releases. Without the git history, those builds are skipped."""
-    levels = LEVELS.get(tier, [])
-    for level in levels[:1] if job.suite == "recorded" else levels:
-        folder = f"{TOP}/build/previous-{level}"
-        job.after.append(Job(f"build.level-{level}", ["tests/compat/previous", folder, str(level)], 3000,
-                             background=True))
-        if subprocess.run([TOP / "tests/compat/previous", "--available", str(level)],
-                          capture_output=True).returncode == 0:
-            job.environment["KLUIS_PREVIOUS" if level == 1 else f"KLUIS_PREVIOUS_{level}"] = folder
+def use_earlier_build(job: Job) -> None:
+    """Gives a job the build of the last release, or of the commit whose answers it expects.
+
+    Without the git history, that build is skipped.
+    """
+    name, variable, choice = (("answers", "KLUIS_ANSWERS", ["answers"]) if job.name == "compat.compat_answers" else
+                              ("previous", "KLUIS_PREVIOUS", []))
+    folder = f"{TOP}/build/{name}"
+    job.after.append(Job(f"build.{name}", ["tests/compat/previous", folder, *choice], 3000, background=True))
+    if subprocess.run([TOP / "tests/compat/previous", "--available", *choice], capture_output=True).returncode == 0:
+        job.environment[variable] = folder
 
 
 def preset_of(suite: str, tier: Tier) -> str:
@@ -202,8 +202,8 @@ def labelled(suite: str, tier: Tier) -> Iterator[Job]:
             job.targets += PRODUCT
         if suite == "coverage":
             code_coverage.adapt(job)
-        if suite in ("compat", "recorded"):
-            use_earlier_releases(job, tier)
+        if suite == "compat":
+            use_earlier_build(job)
         if job.name in ("manual.pages", "compat.compat_installed"):  # Two installations must not run at once.
             job.after.append(Job("build.installed", ["cmake", "--install", "build/release", "--prefix", INSTALLED], 300,
                                  environment={"DESTDIR": ""}, preset="release", targets=PRODUCT))
