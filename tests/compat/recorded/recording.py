@@ -71,6 +71,10 @@ class Recording(Deletions, Archived):
         super().__exit__(*failure)
         self.reservation.close()
 
+    def unused_address(self, i):
+        """Returns one of three addresses, from 1 on, that belong to the recording but to none of its nodes."""
+        return f"127.0.0.1:{self.reservation.getsockname()[1] + i}"
+
     def use(self, *nodes):
         """Sends the commands to these nodes."""
         self.env["KLUIS_ENDPOINT"] = ",".join(map(self.endpoint, nodes))

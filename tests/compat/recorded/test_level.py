@@ -17,7 +17,6 @@ from three_nodes import NODES, Cluster, until
 
 # The members of answers that later releases compute differently from the same data.
 CORRECTED = {1: {"recoveryLevel"}}
-DISAGREEMENT = "[region east]\nshards = 2\n"
 
 
 def differences(found, recorded, ignored, path=""):
@@ -45,14 +44,11 @@ def check_answers(c, answers):
 
 def check_ledger(c, keeps_tail):
     """Every acknowledged write is there, and so is every other write in the log of the new leader."""
-    stored = {secret["name"] for secret in c.kluis("secret list --vault-name load")}
-    tail = set(c.expected["tail"])
-    assert set(c.expected["acknowledged"]) <= stored, stored
-    assert stored == set(c.expected["logged"]) | (tail if keeps_tail else set()), stored
-    for name in stored:
-        reply = until("a read", lambda: next((r for n in c.processes if "payload" in (
-            r := c.call_node(n, "Secrets/Get", {"vault": "load", "name": name}))), None))
-        assert c.schema.unpack("SecretGetResponse", reply["payload"])["secret"]["value"] == name.encode(), name
+    done = c.attempt("secret export --vault-name load --format json --file -")
+    assert done.returncode == 0, done
+    stored = json.loads(done.stdout)
+    assert set(c.expected["acknowledged"]) <= stored.keys(), stored
+    assert stored == {name: name for name in c.expected["logged"] + (c.expected["tail"] if keeps_tail else [])}, stored
 
 
 def check_logins(c):
@@ -247,11 +243,14 @@ def check_disagreement(c):
         assert not glob.glob("data-*/cluster")
 
     await_step("the regions are stored once n3 is connected")
-    c.restart(3, "[region east]\n", DISAGREEMENT)
+    further = (f"[region north]\n[node n4]\nid = 4\nregion = north\nclient_address = {c.unused_address(1)}\n"
+               f"peer_address = {c.unused_address(2)}\n[region east]\n")
+    c.restart(3, "[region east]\n", further)
     await_step("make them equal, and restart the changed nodes")
-    c.await_level(FLOOR)
+    until("node 3 to reach the floor", lambda: c.groups(3).get(1, {}).get("level") == FLOOR, lambda: c.groups(3))
     c.kluis("secret set --vault-name early --name new --value x")
     assert not glob.glob("data-*/cluster")
+    c.restart(3, further, "[region east]\n")
 
 
 def without_region(c):
@@ -262,7 +261,8 @@ def without_region(c):
     c.kluis("secret set --vault-name far --name new --value x")
     if c.level < 14:
         check_disagreement(c)
-    c.restart(3, DISAGREEMENT, "[region east]\n")
+    else:
+        c.start(3)
     await_stored_regions()
     c.await_agreement()
     assert c.levels() == {FLOOR}
