@@ -5,7 +5,8 @@
  *            rest is its packed request
  *
  * Requests are planned on a state that has one vault under every name and nothing else. Every input
- * must be rejected or planned within the memory allowed for a message of its size.
+ * must be rejected or planned within the memory allowed for a message of its size. fuzz_rpc_port has
+ * the logins, which need principals and credentials.
  */
 #include "common/names.h"
 #include "server/core/records/store_keys.h"
@@ -18,6 +19,7 @@
 #include <unistd.h>
 
 enum { ENVELOPE = 255 };
+#define TIME_MS UINT64_C(1900000000000)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
@@ -260,6 +262,10 @@ static void plan(const struct kl_route *route, const ProtobufCMessage *request)
         .route = route,
         .request = request,
         .request_id = {1, 2, 3},
+        .time_ms = TIME_MS,
+        .calendar_ms = TIME_MS,
+        .login_ms = TIME_MS,
+        .remote = "192.0.2.1:50000",
         .group = fake_store_group(store, 1),
         .read = &read,
         .keyring = ring,

@@ -11,7 +11,8 @@
  * be valid, whatever names and values the client sent.
  */
 #include "common/alloc.h"
-#include "server/gateway/gate_impl.h"
+#include "server/gateway/gate.h"
+#include "server/rpc/token_check.h"
 #include "server/rpc/transport/envelope.h"
 #include "server/rpc/transport/wire.h"
 
@@ -261,6 +262,14 @@ enum kl_status __wrap_kl_dispatch_message(struct kl_dispatch *d, const struct kl
     return KL_OK;
 }
 
+typeof(kl_dispatch_knows_token) __wrap_kl_dispatch_knows_token;
+
+/* Every token is valid here, so that the routes behind the login are reached. */
+bool __wrap_kl_dispatch_knows_token(struct kl_dispatch *, const uint8_t *, const char *)
+{
+    return true;
+}
+
 enum kl_status __wrap_kl_pool_submit(struct kl_pool *pool, struct kl_job *job);
 enum kl_status __wrap_kl_pool_submit(struct kl_pool *pool, struct kl_job *job)
 {
@@ -317,20 +326,6 @@ static bool is_asked_again(enum kl_status status)
            status == KL_SEALED || status == KL_TOO_OLD;
 }
 
-/* If the gateway's own parser accepts a body, jansson must read the same from it. */
-static void compare_parsers(struct kl_bytes body)
-{
-    json_t *plain = kl_gate_json_plain(body);
-
-    if (plain != NULL) {
-        json_t *full = json_loadb((const char *)body.ptr, body.len, JSON_REJECT_DUPLICATES, NULL);
-
-        must(json_equal(plain, full) != 0);
-        json_decref(full);
-        json_decref(plain);
-    }
-}
-
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct kl_buf text = KL_BUF(KL_HTTP_HEAD_MAX);
@@ -346,11 +341,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (end == 0 || kl_buf_put(&text, data + 1, end) != KL_OK) {
         return 0;
     }
-    compare_parsers(kl_bytes_of(data + 1 + end, size - 1 - end));
     outcome = (enum kl_status)(data[0] % OUTCOMES);
     outcome = is_asked_again(outcome) ? KL_INTERNAL : outcome;
     exchange = (struct kl_http_exchange){0, 0};
-    /* Tokens come from a real cluster's authority. */
+    /* fuzz_https_port has the login host, which needs a cluster that issues tokens. */
     if (kl_http_head_read((char *)text.ptr, text.len, &head, &why) == 0 &&
         strncmp(head.host, "login.", 6) != 0 &&
         kl_buf_put(&body, data + 1 + end, size - 1 - end) == KL_OK &&

@@ -1,8 +1,8 @@
 /*
- * Runs a fuzz target without a fuzzer: every file of the corpus as it is, then cut short at every
- * length (small files) and with single bytes changed, from a fixed seed so that two runs are equal.
+ * Runs a fuzz target without a fuzzer: every file of the corpus as it is, then cut short at evenly
+ * spread lengths and with single bytes changed, from a fixed seed so that two runs are equal.
  *
- *   fuzz_NAME [-n MUTATIONS] PATH...    files, or directories of files
+ *   fuzz_NAME [-n MUTATIONS] [-c CUTS] PATH...    files, or directories of files
  *
  * The target must return for every input without a sanitizer finding. If the process dies, the
  * current input is written to the file crash-NAME, so that it can be replayed.
@@ -21,9 +21,13 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-enum { INPUT_MAX = 4 << 20, CUT_MAX = 512, MUTATIONS_DEFAULT = 2000, DEPTH_MAX = 8 };
+enum { INPUT_MAX = 4 << 20, CUTS_DEFAULT = 512, MUTATIONS_DEFAULT = 2000, DEPTH_MAX = 8 };
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+/* A target may define this to prepare itself. */
+int LLVMFuzzerInitialize(int *argc, char ***argv) __attribute__((weak));
+
+static uint64_t mutations = MUTATIONS_DEFAULT, cuts = CUTS_DEFAULT;
 
 /* What is being tried now, for the crash handler. */
 static const uint8_t *volatile current;
@@ -104,7 +108,7 @@ static size_t mutate(uint8_t *data, size_t size, uint64_t *seed)
     return size;
 }
 
-static unsigned long replay(const uint8_t *data, size_t size, unsigned long mutations)
+static unsigned long replay(const uint8_t *data, size_t size)
 {
     uint64_t seed = 0x9e3779b97f4a7c15ULL ^ size;
     unsigned long tried = 1;
@@ -114,8 +118,8 @@ static unsigned long replay(const uint8_t *data, size_t size, unsigned long muta
         return 0;
     }
     try_input(data, size);
-    for (size_t cut = 0; cut < size && cut < CUT_MAX; cut++, tried++) {
-        try_input(data, cut);
+    for (size_t i = 0; i < size && i < cuts; i++, tried++) {
+        try_input(data, size <= cuts ? i : (size_t)(i * size / cuts));
     }
     for (unsigned long i = 0; i < mutations; i++, tried++) {
         memcpy(work, data, size);
@@ -145,7 +149,7 @@ static uint8_t *read_file(const char *path, size_t *len)
 }
 
 /* Inputs tried below path, 0 when something could not be read. */
-static unsigned long walk(const char *path, unsigned long mutations, int depth)
+static unsigned long walk(const char *path, int depth)
 {
     const struct dirent *entry;
     DIR *dir;
@@ -160,7 +164,7 @@ static unsigned long walk(const char *path, unsigned long mutations, int depth)
     if (!S_ISDIR(st.st_mode)) {
         uint8_t *data = read_file(path, &len);
 
-        tried = data == NULL ? 0 : replay(data, len, mutations);
+        tried = data == NULL ? 0 : replay(data, len);
         kl_free(data);
         return tried;
     }
@@ -170,7 +174,7 @@ static unsigned long walk(const char *path, unsigned long mutations, int depth)
 
         if (entry->d_name[0] != '.' &&
             snprintf(child, sizeof child, "%s/%s", path, entry->d_name) < (int)sizeof child) {
-            tried += walk(child, mutations, depth + 1);
+            tried += walk(child, depth + 1);
         }
     }
     if (dir != NULL) {
@@ -184,7 +188,6 @@ int main(int argc, char **argv)
     const int signals[] = {SIGSEGV, SIGABRT, SIGBUS, SIGFPE, SIGILL};
     struct sigaction action = {.sa_handler = on_crash, .sa_flags = (int)SA_RESETHAND};
     unsigned long tried = 0;
-    uint64_t mutations = MUTATIONS_DEFAULT;
     const char *base = strrchr(argv[0], '/');
     int first = 1;
 
@@ -195,15 +198,21 @@ int main(int argc, char **argv)
     if (__sanitizer_set_death_callback != NULL) {
         __sanitizer_set_death_callback(keep_input);
     }
-    if (argc > 2 && strcmp(argv[1], "-n") == 0) {
-        if (kl_number_parse(argv[2], 0, 1000000000, &mutations) != KL_OK) {
-            (void)fprintf(stderr, "-n takes a number\n");
+    for (; first + 1 < argc && argv[first][0] == '-'; first += 2) {
+        uint64_t *number = strcmp(argv[first], "-n") == 0   ? &mutations
+                           : strcmp(argv[first], "-c") == 0 ? &cuts
+                                                            : NULL;
+
+        if (number == NULL || kl_number_parse(argv[first + 1], 0, 1000000000, number) != KL_OK) {
+            (void)fprintf(stderr, "the options are -n and -c, and each takes a number\n");
             return 2;
         }
-        first = 3;
+    }
+    if (LLVMFuzzerInitialize != NULL) {
+        (void)LLVMFuzzerInitialize(&argc, &argv);
     }
     for (int i = first; i < argc; i++) {
-        tried += walk(argv[i], (unsigned long)mutations, 0);
+        tried += walk(argv[i], 0);
     }
     try_input(NULL, 0);
     (void)printf("%lu inputs tried\n", tried);
