@@ -20,8 +20,8 @@ class Tier(enum.IntEnum):
 TIERS = {
     Tier.DEFAULT: "tidy unit integration sim cluster recorded drills".split(),
     Tier.FULL: "fuzz manual release clang lint threaded scale compat portal az".split(),
-    Tier.SOAK: """optimised sanitized threaded-cluster sdks dotnet microsoft-names terraform sops sso regions
-        applications minio balancer packages portable setup fips seals kubernetes coverage long""".split(),
+    Tier.SOAK: """optimised sanitized threaded-cluster delayed sdks dotnet microsoft-names terraform sops sso
+        regions applications minio balancer packages portable setup fips seals kubernetes coverage long""".split(),
 }
 SUITES = [suite for suites in TIERS.values() for suite in suites]
 QUICK = "tidy unit integration fuzz sim".split()
@@ -45,6 +45,7 @@ LABELLED = {
     "optimised": ("release", {"tidy", "unit", "integration"}),
     "sanitized": ("dev", {"sim", "cluster"}),
     "threaded-cluster": ("tsan", {"cluster"}),
+    "delayed": ("release", {"unit", "cluster"}),
     "coverage": ("coverage", {"unit", "integration", "sim", "cluster"}),
 }
 # The tests of the suite "cluster" that the default tier runs. The others start at --full.
@@ -62,6 +63,7 @@ LATER_TIER = {
 FEWER_MUTATIONS = {"fuzz.fuzz_command", "fuzz.fuzz_record"}
 # Only --soak tries new seeds, so that an unrelated commit does not fail by chance.
 FIXED_SEED = "1"
+SOAK_SEED = os.environ.get("KLUIS_SEED") or str(random.randrange(1, 2 ** 31))
 # A test that shares the processors gets this multiple of its TIMEOUT before it counts as hung.
 SHARED_SLOWDOWN = 3
 
@@ -128,8 +130,7 @@ def soak_tier_scripts() -> Iterator[Job]:
     yield Job("setup.run", ["tests/setup/run"], 7200, alone=True)
     yield script("fips.run", 3600, "tests/fips/run", "shifted_clock", alone=True)
     yield script("seals.run", 3600, "tests/seals/run build/release", alone=True)
-    first_seed = os.environ.get("KLUIS_SEED") or random.randrange(1, 2 ** 31)
-    simulator = f"build/release/tests/sim/kluis-sim --jobs {CORES} --from {first_seed}"
+    simulator = f"build/release/tests/sim/kluis-sim --jobs {CORES} --from {SOAK_SEED}"
     seeds, minutes = os.environ.get("KLUIS_SOAK_SEEDS") or 100000, os.environ.get("KLUIS_SOAK_MINUTES") or 30
     for name, seconds, command in (
         ("regions.moves", 1800, "unshare --map-root-user --mount python3 -B tests/cluster/topology/test_moves.py "
@@ -202,6 +203,11 @@ def labelled(suite: str, tier: Tier) -> Iterator[Job]:
             job.targets += PRODUCT
         if suite == "coverage":
             code_coverage.adapt(job)
+        if suite == "delayed":
+            job.targets.append("seeded_delays")
+            job.environment["LD_PRELOAD"] = f"{TOP}/build/release/tests/lib/libseeded_delays.so"
+            job.environment["KLUIS_SEED"] = SOAK_SEED
+            job.command[:0] = ["sh", "-c", 'echo "KLUIS_SEED=$KLUIS_SEED"; exec "$@"', "sh"]
         if suite == "compat":
             use_earlier_build(job)
         if job.name in ("manual.pages", "compat.compat_installed"):  # Two installations must not run at once.
