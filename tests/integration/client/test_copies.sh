@@ -17,9 +17,9 @@ kluis vault create -n open --retention-days 7 -o none
 refused 4 'uses RBAC' kluis vault restore --file pay.vault -n open
 is 0 count open
 
-# Earlier releases make such a target for a rehearsal. Their users cannot choose another one.
+# A vault with the name of a rehearsal is no exception.
 kluis vault create -n rehearsal-0123456789ab --retention-days 7 -o none
-refused 4 'upgrade the kluis command' kluis vault restore --file pay.vault -n rehearsal-0123456789ab
+refused 4 'uses RBAC' kluis vault restore --file pay.vault -n rehearsal-0123456789ab
 
 # The server also refuses a target that stopped using RBAC while the restore was in progress.
 head -c -100 pay.vault >short
