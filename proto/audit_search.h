@@ -1,7 +1,6 @@
 /*
  * Holds the parts of an audit search that the nodes, the gateway and the command share: the filter,
- * the kinds of gap, and the merge of the nodes' pages. Nodes apply the filter, and the merge
- * applies it to the pages of earlier releases, which ignore it.
+ * the kinds of gap, and the merge of the nodes' pages. Nodes apply the filter.
  */
 #ifndef KL_PROTO_AUDIT_SEARCH_H
 #define KL_PROTO_AUDIT_SEARCH_H

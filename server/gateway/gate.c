@@ -221,7 +221,7 @@ static bool read_json(struct kl_exchange *x)
 /* ---- request ids of writes ---- */
 
 /* Hashes a header if the request has it. A request without it thus gets the same seed as on a node
- * of an older release. */
+ * of release 0.19. */
 static bool hash_header(EVP_MD_CTX *md, const struct kl_exchange *x, const char *name)
 {
     const char *value = kl_http_header(x->head, name);

@@ -6,8 +6,8 @@
 #include "server/crypto/private.h"
 #include "server/handlers/parts.h"
 
-/* A store that an old release recovered has no mark of that, so every cluster is searched. Without a mark, the
- * search gets only this time, and a silent group does not prevent the reseal. */
+/* A store that an old release recovered has no mark of that, so every cluster is searched.
+ * Without a mark, the search gets only this time, and a silent group does not prevent the reseal. */
 enum { UNMARKED_SEARCH_US = 3000000 };
 enum { CLOCK_MARGIN_MS = 1000 }; /* Another node's cluster time may be this far behind. */
 

@@ -146,7 +146,6 @@ static enum kl_status plan_retry(struct kl_call *call, enum kl_status st, const 
  * the group's time repairs wrong dates, so an action must not use any other. */
 static bool is_ahead_of_group(struct kl_call *call)
 {
-
     return call->calendar_ms > kl_call_schedule_ms(call) + AHEAD_MAX_MS;
 }
 

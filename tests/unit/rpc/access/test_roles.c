@@ -437,7 +437,7 @@ TEST(roles, assignable_scopes)
     CHECK_EQ(assign(f, NULL, &p, id, GROUP_SCOPE "2"), KL_INVALID_ARGUMENT);
     CHECK_OK(assign(f, NULL, &p, id, VAULT_SCOPE));
     s.id = id;
-    s.scope = NULL; /* Clients of earlier releases send no scopes. */
+    s.scope = NULL; /* The scopes are optional. */
     define(f, s, GROUP_SCOPE, id);
     s.scope = GROUP_SCOPE "2";
     check_refused(f, s, KL_INVALID_ARGUMENT, "role.assignable_scopes");

@@ -270,7 +270,7 @@ TEST(pending, delete_overlaps_merge)
     fix_free(f);
 }
 
-/* A client of an earlier release cannot send the URIs back when it changes something else. */
+/* A client of an earlier API version cannot send the URIs back when it changes something else. */
 TEST(pending, policy_keeps_unmentioned_names)
 {
     struct fix *f = with_request(KL_LEVEL_FLOOR);
