@@ -137,7 +137,6 @@ void kl_cluster_clock_hear(struct kl_cluster_clock *c, const struct kl_clock_rea
             node->lead_us = r->lead_ms * 1000;
             node->last_entry_ms = r->last_entry_ms;
             node->lagging = r->lagging;
-            node->older = r->older;
         }
     }
 }
@@ -430,16 +429,6 @@ uint64_t kl_cluster_clock_clocks_ms(const struct kl_cluster_clock *c, uint64_t m
 uint64_t kl_cluster_clock_calendar_ms(const struct kl_cluster_clock *c, uint64_t mono_us)
 {
     return c->known ? ms_at(c->calendar_us, mono_us) : 0;
-}
-
-bool kl_cluster_clock_has_older_node(const struct kl_cluster_clock *c)
-{
-    for (size_t i = 0; i < c->nodes_n; i++) {
-        if (c->nodes[i].older && fresh(&c->nodes[i], c->looked_us)) {
-            return true;
-        }
-    }
-    return false;
 }
 
 bool kl_cluster_clock_offset(const struct kl_cluster_clock *c, size_t i, int64_t *ms)

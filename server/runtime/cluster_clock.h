@@ -104,7 +104,6 @@ struct kl_clock_reading {
     int64_t lead_ms;
     uint64_t last_entry_ms; /* The time of that node's last log entry, or 0 if it reports none. */
     bool lagging;           /* That node's log records that the cluster time is behind. */
-    bool older;             /* That node's release has no calendar time. */
     uint64_t mono_us;       /* The local monotonic time at which the answer arrived. */
     uint64_t round_trip_us; /* Time between the request and the answer. */
 };
@@ -118,7 +117,7 @@ struct kl_clock_node {
     int64_t time_us;
     int64_t lead_us;
     uint64_t last_entry_ms;
-    bool lagging, older;
+    bool lagging;
 };
 
 struct kl_cluster_clock {
@@ -175,8 +174,6 @@ uint64_t kl_cluster_clock_offer_ms(const struct kl_cluster_clock *c, uint64_t mo
 uint64_t kl_cluster_clock_clocks_ms(const struct kl_cluster_clock *c, uint64_t mono_us);
 /* Returns the calendar time in Unix milliseconds, or 0 while the cluster time is not known. */
 uint64_t kl_cluster_clock_calendar_ms(const struct kl_cluster_clock *c, uint64_t mono_us);
-/* Returns true if a running node has a release without calendar time. */
-bool kl_cluster_clock_has_older_node(const struct kl_cluster_clock *c);
 /* Sets *ms to how many milliseconds the clock of nodes[i] is fast (negative if slow). Returns false
  * if that clock was not read recently or the cluster time is not known. */
 bool kl_cluster_clock_offset(const struct kl_cluster_clock *c, size_t i, int64_t *ms);

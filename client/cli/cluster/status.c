@@ -1,5 +1,6 @@
 /* Implements `kluis cluster status`, which merges the answers of all nodes into one view. */
 #include "client/cli/cluster/cluster.h"
+#include "client/cli/cluster/health_summary.h"
 #include "client/cli/commands.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
@@ -857,6 +858,8 @@ static int show(struct kl_cli *cli)
     ask_others(cli, result, status);
     ask_topology(cli, result, status);
     kl_cli_put(result, "health", kl_cli_verdict(result, status, !cli->args.given[KL_OPT_NODE]));
+    kl_cli_put(result, "mayRestart",
+               json_boolean(kl_cli_may_restart(result, status, !cli->args.given[KL_OPT_NODE])));
     kl_cli_status_free(status);
     if (cli->settings.output != KL_OUTPUT_TABLE || cli->args.given[KL_OPT_QUERY]) {
         return kl_cli_print(cli, result, KL_CLI_COLUMNS(status_fields));
