@@ -56,6 +56,7 @@ evicts n-0
 echo 'kluis_feature_level{group="0"} 17' >n-2.test.metrics
 evicts ''
 grep -q 'run kluis cluster upgrade' log || fail "the step is not named: $(cat log)"
+unready=n-1 evicts ''
 echo 'kluis_feature_level{group="0"} 19' >n-2.test.metrics
 evicts n-0
 rm n-2.test.metrics
