@@ -249,17 +249,24 @@ static enum kl_status read_level(void *level, const struct kl_view *view)
     return kl_core_level(view, level);
 }
 
-/* Warns if a start would raise the data directory to the floor. A running node is not disturbed,
- * because the level is read from a copy of the store. Only a start judges an unreadable store. */
+/* Warns if a start would raise the data directory to the floor. It leaves the directory of a
+ * running node alone, and only a start judges an unreadable store. */
 static void check_level(void *path, const struct kl_config *config)
 {
     char dir[KL_NODE_PATH_LEN];
     char text[KL_START_WHY_LEN];
+    struct kl_datadir data;
     uint32_t level = 0;
+    enum kl_status st;
 
+    if (kl_datadir_open(config->data_dir, config->cluster, kl_config_self(config)->id, &data, text,
+                        sizeof text) != KL_OK) {
+        return;
+    }
     (void)snprintf(dir, sizeof dir, "%s/g0", config->data_dir);
-    if (kl_offline_read(dir, read_level, &level, text, sizeof text) != KL_OK ||
-        level >= KL_LEVEL_FLOOR) {
+    st = kl_offline_read(dir, read_level, &level, text, sizeof text);
+    kl_datadir_close(&data);
+    if (st != KL_OK || level >= KL_LEVEL_FLOOR) {
         return;
     }
     (void)snprintf(text, sizeof text,

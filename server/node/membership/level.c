@@ -41,12 +41,12 @@ void kl_node_level_yield(struct kl_node *node, uint64_t peer, uint32_t said)
     if (level == 0 || level >= KL_LEVEL_FLOOR) {
         return;
     }
-    kl_log(KL_LOG_ERROR, "node",
-           "node=%llu runs a release of feature level %u, which cannot work with this one; exiting "
-           "hint=\"this data directory still works with its previous release; either stop all "
-           "nodes before you start any with this release, or first upgrade all of them to 0.19.2 "
-           "and run kluis cluster upgrade\"",
-           (unsigned long long)peer, (unsigned)kl_level_said(said));
+    kl_log(
+        KL_LOG_ERROR, "node",
+        "node=%llu runs a release of feature level %u, which cannot work with this one; exiting "
+        "hint=\"this data directory is not raised yet; stop all nodes of that release before you "
+        "start this one, or first upgrade all nodes to 0.19.2 and run kluis cluster upgrade\"",
+        (unsigned long long)peer, (unsigned)kl_level_said(said));
     _exit(KL_EXIT_DATA_DIR);
 }
 

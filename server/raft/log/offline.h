@@ -1,7 +1,8 @@
 /*
  * Inspects the log of a stopped group, and makes the one change that restarts a group whose
- * majority is lost. This is for kluisd recover; the caller holds the lock of the data directory.
- * Without the lock, only kl_offline_read() is allowed, and it may fail while the node runs.
+ * majority is lost. The caller holds the lock of the data directory.
+ * Even reading needs that lock: its copy of the store shares tables with the original, and would
+ * overwrite one that a running node is writing.
  * All functions block.
  *
  * A damaged log stops a starting node, but not recovery, because the other replicas are lost.

@@ -2,9 +2,11 @@
 
 The script `record` describes the recording. Each part starts from a new copy of it.
 """
+import fcntl
 import glob
 import json
 import os
+import subprocess
 import sys
 import time
 from pathlib import Path
@@ -223,6 +225,19 @@ def whole(c):
     c.await_agreement()
 
 
+def configuration_check(c):
+    """`kluisd --check` warns of the rise to the floor, but never opens the store of a running node."""
+    def warns():
+        done = subprocess.run([c.kluisd_path, "--check", "--config", "n1.conf"], capture_output=True, text=True)
+        assert done.returncode == 0, done
+        return "cannot be undone" in done.stderr
+
+    with open("data-1/lock") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        assert not warns()
+    assert warns() == (c.level < FLOOR)
+
+
 def without_leader(c):
     """The old leader is missing. When it returns, it drops its tail."""
     c.serve(2, 3)
@@ -341,7 +356,7 @@ def continued_archive(c):
 # Each part, and the levels whose recordings it opens.
 PARTS = {whole: (1, 10, 15, 17, 19), without_leader: (1, 10, 15, 17, 19), without_region: (1, 10, 17),
          cluster_backup: (10, 15, 17, 19), late_restore: (10, 15, 17, 19), backup_folder: (15, 17, 19),
-         archive: (17, 19), continued_archive: (19,)}
+         configuration_check: (1, 17, 19), archive: (17, 19), continued_archive: (19,)}
 
 
 def main():
