@@ -16,6 +16,9 @@
 
 enum { STREAMS_MAX = 64 };
 
+/* Every access token starts like this. */
+static const char token_start[] = "eyJhbGciOiJSUzI1NiIsInR5cCI6IkpXVCIs";
+
 /* This list is written independently of the table of methods. */
 static const struct {
     const char *name;
@@ -67,15 +70,10 @@ static struct stream *stream_of(uint32_t id, bool adds)
     return &streams[streams_n++];
 }
 
-static bool contains(struct kl_bytes bytes, const char *text)
-{
-    return bytes.len != 0 && memmem(bytes.ptr, bytes.len, text, strlen(text)) != NULL;
-}
-
 static bool may_succeed(struct kl_bytes call)
 {
     for (size_t i = 0; i < sizeof open_methods / sizeof open_methods[0]; i++) {
-        if (contains(call, open_methods[i].name) &&
+        if (script_contains(call, kl_bytes_str(open_methods[i].name)) &&
             (has_credential || !open_methods[i].needs_credential)) {
             return true;
         }
@@ -139,8 +137,7 @@ static void check_received(const struct kl_frame *last, struct kl_bytes message)
     MUST(reply != NULL);
     if (kl_status_from_name(reply->status) == KL_OK) {
         MUST(stream->may_succeed);
-        /* Every access token is a JWT, whose header starts like this. */
-        MUST(!contains(kl_pb_view(reply->payload), "eyJhbGciOiJSUzI1NiIsInR5cCI6IkpXVCIs") ||
+        MUST(!script_contains(kl_pb_view(reply->payload), kl_bytes_str(token_start)) ||
              has_credential);
     } else {
         MUST(reply->message[0] != '\0' && reply->payload.len == 0);
@@ -201,7 +198,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     wire_run();
     cluster_end_faults();
     streams_n = 0;
-    has_credential = identities_has_credential(sent);
+    /* A reply may repeat a token that the client has sent. */
+    has_credential =
+        identities_has_credential(sent) || script_contains(sent, kl_bytes_str(token_start));
     if (kl_proxy_header_parse(sent, &header) == KL_OK) {
         for_each_message(kl_bytes_of(sent.ptr + header.len, sent.len - header.len), note_sent);
     }

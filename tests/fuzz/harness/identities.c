@@ -129,24 +129,18 @@ void identities_begin(void)
     signatures = 0;
 }
 
-static bool contains(struct kl_bytes bytes, struct kl_bytes part)
-{
-    return part.len != 0 && part.len <= bytes.len &&
-           memmem(bytes.ptr, bytes.len, part.ptr, part.len) != NULL;
-}
-
 bool identities_has_token(struct kl_bytes bytes)
 {
     static const char *const tags[] = {"rpc-token",    "vault-token",    "management-token",
                                        "static-token", "operator-token", "backup-token"};
 
     for (size_t i = 0; i < sizeof tags / sizeof tags[0]; i++) {
-        if (contains(bytes, kl_bytes_str(script_text_of(tags[i])))) {
+        if (script_contains(bytes, kl_bytes_str(script_text_of(tags[i])))) {
             return true;
         }
     }
     for (size_t i = 0; i < SIGNATURES_MAX; i++) {
-        if (contains(bytes, kl_buf_bytes(&cluster_signatures[i]))) {
+        if (script_contains(bytes, kl_buf_bytes(&cluster_signatures[i]))) {
             return true;
         }
     }
@@ -166,8 +160,8 @@ bool identities_has_credential(struct kl_bytes expanded)
         }
     }
     /* libFuzzer copies short operands of comparisons into its inputs. */
-    return contains(expanded, kl_bytes_str(PASSWORD)) ||
-           contains(expanded, kl_bytes_str(script_text_of("client-secret")));
+    return script_contains(expanded, kl_bytes_str(PASSWORD)) ||
+           script_contains(expanded, kl_bytes_str(script_text_of("client-secret")));
 }
 
 /* ---- keys ---- */

@@ -87,6 +87,26 @@ bool script_used(const char *name)
     return tag->used;
 }
 
+bool script_contains(struct kl_bytes bytes, struct kl_bytes part)
+{
+    for (size_t at = 0; part.len != 0 && at + part.len <= bytes.len; at++) {
+        const uint8_t *first = memchr(bytes.ptr + at, part.ptr[0], bytes.len - part.len - at + 1);
+        size_t same = 1;
+
+        if (first == NULL) {
+            return false;
+        }
+        while (same < part.len && first[same] == part.ptr[same]) {
+            same++;
+        }
+        if (same == part.len) {
+            return true;
+        }
+        at = (size_t)(first - bytes.ptr);
+    }
+    return false;
+}
+
 /* ---- blocks ---- */
 
 void script_put(struct kl_buf *out, struct kl_bytes bytes)

@@ -49,6 +49,10 @@ bool script_used(const char *name);
  * is left out. */
 struct kl_bytes script_expand(struct kl_bytes input);
 
+/* Returns true if the bytes contain a part that is not empty. Unlike memmem(), this does not show
+ * the part to libFuzzer, which would copy it into its inputs. */
+bool script_contains(struct kl_bytes bytes, struct kl_bytes part);
+
 /* Appends bytes, or their base64url form, to the output of a block if they fit. */
 void script_put(struct kl_buf *out, struct kl_bytes bytes);
 void script_put_base64(struct kl_buf *out, struct kl_bytes bytes);
