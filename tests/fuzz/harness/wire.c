@@ -122,12 +122,19 @@ static void start_send(struct kl_conn *conn, void *from, size_t n)
     wire->send_len = n;
 }
 
+static uint8_t *resized(uint8_t *block, size_t n)
+{
+    uint8_t *moved = realloc(block, n);
+
+    MUST(moved != NULL);
+    return moved;
+}
+
 static void keep_sent(struct wire *wire, const void *from, size_t n)
 {
     if (wire->sent_len + n > wire->sent_cap) {
         wire->sent_cap = 2 * (wire->sent_len + n);
-        wire->sent = realloc(wire->sent, wire->sent_cap);
-        MUST(wire->sent != NULL);
+        wire->sent = resized(wire->sent, wire->sent_cap);
     }
     memcpy(wire->sent + wire->sent_len, from, n);
     wire->sent_len += n;
@@ -472,8 +479,7 @@ struct kl_bytes wire_output(struct wire *wire)
     }
     kl_conn_lock(wire->conn);
     if (wire->output_len != wire->sent_len) {
-        wire->output = realloc(wire->output, wire->sent_len);
-        MUST(wire->output != NULL);
+        wire->output = resized(wire->output, wire->sent_len);
         memcpy(wire->output + wire->output_len, wire->sent + wire->output_len,
                wire->sent_len - wire->output_len);
         wire->output_len = wire->sent_len;
