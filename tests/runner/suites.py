@@ -21,7 +21,7 @@ TIERS = {
     Tier.DEFAULT: "tidy unit integration sim cluster recorded drills".split(),
     Tier.FULL: "fuzz manual release clang lint threaded scale compat portal az".split(),
     Tier.SOAK: """optimised sanitized threaded-cluster delayed sdks dotnet microsoft-names terraform sops sso
-        regions applications minio balancer packages portable setup fips seals kubernetes coverage long""".split(),
+        regions applications minio balancer packages portable setup fips seals kubernetes campaign coverage long""".split(),
 }
 SUITES = [suite for suites in TIERS.values() for suite in suites]
 QUICK = "tidy unit integration fuzz sim".split()
@@ -127,6 +127,7 @@ def soak_tier_scripts() -> Iterator[Job]:
     yield script("minio.run", 1800, "tests/minio/run", alone=True)
     yield Job("packages.run", ["tests/packages/run"], 5400, alone=True)
     yield Job("portable.run", ["tests/portable/run"], 7200, alone=True)
+    yield Job("campaign.run", "tests/fuzz/campaign --seconds 1800 --require 90".split(), 7200, alone=True)
     yield Job("setup.run", ["tests/setup/run"], 7200, alone=True)
     yield script("fips.run", 3600, "tests/fips/run", "shifted_clock", alone=True)
     yield script("seals.run", 3600, "tests/seals/run build/release", alone=True)
