@@ -101,7 +101,7 @@ def a_failed_hsm_moves_leadership_only_to_a_working_one(cluster):
 def an_hsm_that_only_fails_to_sign_moves_leadership(cluster):
     cluster.lead(1)
     write("n1/removed", "")
-    cluster.await_health("warn on n1: the HSM has failed: the HSM failed to sign")
+    cluster.await_health("n1: the HSM has failed: the HSM failed to sign")
     until("another node to sign", lambda: cluster.succeeds(SIGN))
     os.remove("n1/removed")
     cluster.await_health()
@@ -275,7 +275,7 @@ def an_expired_https_chain_never_stops_all_nodes(cluster):
         issue(f"n{n}/https", HTTPS_NAMES, 200, "intermediate", chain)
         reload(cluster, n)
     assert "HTTPS certificate" in cluster.problem("certificate_expiring")
-    cluster.await_health("warn on n1, n2 and n3: the HTTPS certificate has expired")
+    cluster.await_health("n1, n2 and n3: the HTTPS certificate has expired")
     assert [cluster.probe(n)[0] for n in NODES] == [200, 200, 200]
     issue("n2/https", HTTPS_NAMES, 200)
     reload(cluster, 2)
