@@ -111,7 +111,7 @@ static void view_counters(void *ctx, void (*fn)(void *arg, const char *name, uin
 static void view_clock(void *ctx, struct kl_clock_view *out)
 {
     (void)ctx;
-    *out = (struct kl_clock_view){.time_ms = 1000, .wall_ms = 2000, .why = ""};
+    *out = (struct kl_clock_view){.time_ms = 1000, .wall_ms = 2000, .why = "", .adjustable = true};
 }
 
 static enum kl_status view_confirm_time(void *ctx, uint64_t shown_ms, bool step)

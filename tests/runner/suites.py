@@ -21,7 +21,8 @@ TIERS = {
     Tier.DEFAULT: "tidy unit integration sim cluster recorded drills".split(),
     Tier.FULL: "fuzz manual release clang lint threaded scale compat portal az".split(),
     Tier.SOAK: """optimised sanitized threaded-cluster delayed sdks dotnet microsoft-names terraform sops sso
-        regions applications minio balancer packages portable setup fips seals kubernetes campaign coverage long""".split(),
+        regions applications minio balancer packages portable setup fips seals kubernetes campaign coverage
+        long""".split(),
 }
 SUITES = [suite for suites in TIERS.values() for suite in suites]
 QUICK = "tidy unit integration fuzz sim".split()
