@@ -127,8 +127,8 @@ class Recording(Deletions, Archived):
         """Returns the feature levels of all replicas on the running nodes. That of a node without an answer is 0."""
         return {group.get("level", 0) for n in self.processes for group in self.groups(n).values() or [{}]}
 
-    def await_level(self, level):
-        until(f"level {level}", lambda: self.levels() == {level}, self.levels)
+    def await_floor(self):
+        until(f"level {FLOOR}", lambda: self.levels() == {FLOOR}, self.levels)
 
     def upgrade(self):
         until("the upgrade", lambda: self.succeeds("cluster upgrade"))

@@ -5,7 +5,7 @@ It also restores the backup that this cluster has written before its outage.
 import sys
 import time
 
-from recording import FLOOR, Recording, preload
+from recording import Recording, preload
 from clocks.simulated_time import DAY, HOUR, MINUTE
 from three_nodes import NODES, until
 
@@ -18,7 +18,7 @@ def accepts_operator(c):
 def check_start(c):
     """Operator tokens and logins with a certificate depend on the time."""
     c.serve(*NODES)
-    c.await_level(FLOOR)
+    c.await_floor()
     c.check_recoverable(held=True)  # The old level has not stored the confirmation.
     c.kluis("cluster confirm-time")
     c.await_hold(False)

@@ -197,7 +197,7 @@ def whole(c):
         assert found["applied_index"] <= indexes["node_3_at_most"] < indexes["committed"] < indexes["last"], found
     c.serve(1)
     c.serve(2)
-    c.await_level(FLOOR)
+    c.await_floor()
     c.lead(3)  # This node has applied the most entries with today's program.
     check_answers(c, c.expected["answers"])
     check_ledger(c, keeps_tail=True)
@@ -241,7 +241,7 @@ def configuration_check(c):
 def without_leader(c):
     """The old leader is missing. When it returns, it drops its tail."""
     c.serve(2, 3)
-    c.await_level(FLOOR)
+    c.await_floor()
     check_ledger(c, keeps_tail=False)
     c.kluis("vault create --name tail")
     c.kluis("secret set --vault-name tail --name db --value x")
@@ -271,7 +271,7 @@ def check_disagreement(c):
 def without_region(c):
     """The region east is missing. Its vault is served by the pair."""
     c.serve(1, 2)
-    c.await_level(FLOOR)
+    c.await_floor()
     assert c.kluis("secret show --vault-name far --name db")["value"] == "far"
     c.kluis("secret set --vault-name far --name new --value x")
     if c.level < 14:
@@ -288,7 +288,7 @@ def cluster_backup(c):
     c.lose_data()
     c.kluisd("restore", "--config", "n1.conf", "--from", "old.cluster")
     c.serve(1)
-    c.await_level(FLOOR)
+    c.await_floor()
     check_answers(c, {question: answer for question, answer in c.expected["backed_up"].items()
                       if not question.startswith("events")})
 
@@ -300,7 +300,7 @@ def late_restore(c):
 
     c.use(*NODES)
     c.restore("old.cluster", 2 * DAY)
-    c.await_level(FLOOR)
+    c.await_floor()
     until("the rotation", lambda: key_versions() > 1)
     c.check_day_of_grace()
     assert key_versions() == 2
@@ -335,7 +335,7 @@ def archive(c):
     first, *_, last = moments
     for options, value in (("--to", first), moments[first]), ((), moments[last]):
         restore_archive(c, *options)
-        c.await_level(FLOOR)
+        c.await_floor()
         assert c.kluis("secret show --vault-name archived --name db")["value"] == value
         assert c.contents("early") == c.expected["contents"]
 
