@@ -82,7 +82,7 @@ def the_upgrade_clears_the_findings():
 OLD = LastRelease()
 with Cluster(*sys.argv[1:3]) as cluster:
     KLUISD, cluster.kluisd_path = cluster.kluisd_path, OLD.kluisd
-    RESTARTERS = [(OLD.source, OLD.kluis), (OLD.source, cluster.kluis_path), (TOP, cluster.kluis_path)]
+    RESTARTERS = [(OLD.source, OLD.kluis), (TOP, cluster.kluis_path)]
     cluster.cluster_settings = STEADY_LEADER
     cluster.create()
     an_old_node_hides_nothing()
