@@ -230,7 +230,7 @@ def configuration_check(c):
     def warns():
         done = subprocess.run([c.kluisd_path, "--check", "--config", "n1.conf"], capture_output=True, text=True)
         assert done.returncode == 0, done
-        return "cannot be undone" in done.stderr
+        return "cannot be undone" in done.stdout
 
     with open("data-1/lock") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
