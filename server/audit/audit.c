@@ -587,14 +587,6 @@ enum kl_status kl_audit_open(const struct kl_audit_options *o, struct kl_audit *
     return KL_OK;
 }
 
-enum kl_status kl_audit_new(const char *path, size_t file_max, unsigned files_max,
-                            struct kl_audit **out, char *err, size_t err_len)
-{
-    return kl_audit_open(
-        &(struct kl_audit_options){.path = path, .file_max = file_max, .files_max = files_max}, out,
-        err, err_len);
-}
-
 void kl_audit_free(struct kl_audit *audit)
 {
     if (audit == NULL) {

@@ -120,10 +120,6 @@ struct kl_audit_record {
  * KL_NO_MEMORY. */
 KL_MUST_USE enum kl_status kl_audit_open(const struct kl_audit_options *options,
                                          struct kl_audit **out, char *err, size_t err_len);
-/* Opens an audit log that has only a file in the format KL_AUDIT_KLUIS. A NULL path turns auditing
- * off. */
-KL_MUST_USE enum kl_status kl_audit_new(const char *path, size_t file_max, unsigned files_max,
-                                        struct kl_audit **out, char *err, size_t err_len);
 /* Sets the interval for the summaries of repeated calls, replacing KL_AUDIT_REFUSED_MS.
  * Only tests use it. */
 void kl_audit_sum_up_every(struct kl_audit *audit, unsigned interval_ms);

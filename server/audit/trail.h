@@ -41,8 +41,8 @@ struct kl_trail {
     atomic_uint rotations;    /* The number of rotations that have started. */
 };
 
-/* Opens the file, or creates it with mode 0600. The path is copied; the limits are those of
- * kl_audit_new(). Fails with KL_TOO_LARGE (the path), KL_NO_MEMORY, or KL_IO with errno set. Call
+/* Opens the file, or creates it with mode 0600. The path is copied; the limits are those of struct
+ * kl_audit_options. Fails with KL_TOO_LARGE (the path), KL_NO_MEMORY, or KL_IO with errno set. Call
  * kl_trail_close() even after a failure. */
 KL_MUST_USE enum kl_status kl_trail_open(struct kl_trail *t, const char *path, size_t file_max,
                                          unsigned files_max, bool cut);

@@ -185,14 +185,12 @@ KL_MUST_USE enum kl_status kl_core_outbox(const struct kl_view *view, kl_outbox_
  * MoveStep command into *command. Returns KL_NOT_FOUND if nothing is due. Sets *next_ms to the time at which
  * to call again, or to UINT64_MAX if nothing is scheduled. The cost depends on the amount of due
  * work, not on the size of the store.
+ *
+ * The scan for purges starts at *from_ms (initially 0), which skips the tombstones of earlier
+ * purges, and *from_ms is set to the first due time found. Reuse *from_ms only for calls within a
+ * few seconds of each other. purges_max, from 1 to KL_PURGE_BATCH_MAX, limits the purges in one
+ * command and scales the budget of a Collect command in proportion.
  */
-KL_MUST_USE enum kl_status kl_core_due(const struct kl_view *view, uint64_t now_ms,
-                                       struct kl_buf *command, uint64_t *next_ms);
-/* Works like kl_core_due(), for a caller that clears a backlog in several calls. The scan for
- * purges starts at *from_ms (initially 0), which skips the tombstones of earlier purges, and
- * *from_ms is set to the first due time found. Reuse *from_ms only for calls within a few seconds
- * of each other. purges_max, from 1 to KL_PURGE_BATCH_MAX, limits the purges in one command and
- * scales the budget of a Collect command in proportion. */
 KL_MUST_USE enum kl_status kl_core_due_on(const struct kl_view *view, uint64_t now_ms,
                                           uint64_t *from_ms, size_t purges_max,
                                           struct kl_buf *command, uint64_t *next_ms);
@@ -201,7 +199,7 @@ KL_MUST_USE enum kl_status kl_core_due_on(const struct kl_view *view, uint64_t n
 typedef bool (*kl_due_fn)(void *arg, uint64_t due_ms, const Kluis__Store__DueRecord *due);
 KL_MUST_USE enum kl_status kl_core_actions(const struct kl_view *view, uint64_t now_ms,
                                            kl_due_fn fn, void *arg);
-/* Works like kl_core_due() but proposes no purges. It finds only garbage from earlier purges and
+/* Works like kl_core_due_on() but proposes no purges. It finds only garbage from earlier purges and
  * due expiry events. */
 KL_MUST_USE enum kl_status kl_core_due_collect(const struct kl_view *view, uint64_t now_ms,
                                                struct kl_buf *command, uint64_t *next_ms);

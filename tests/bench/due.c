@@ -8,6 +8,7 @@
  *   due [OBJECTS]     1,000,000; half a GiB below $TMPDIR
  */
 #include "server/core/level.h"
+#include "tests/lib/due_work.h"
 #include "tests/unit/core/world.h"
 
 #include <time.h>
@@ -60,7 +61,7 @@ static double look_us(struct world *w)
     uint64_t next = 0;
 
     for (unsigned i = 0; i < LOOKS; i++) {
-        CHECK_STATUS(kl_core_due(&w->view, w->now, &command, &next), KL_NOT_FOUND);
+        CHECK_STATUS(find_due_work(&w->view, w->now, &command, &next), KL_NOT_FOUND);
     }
     kl_buf_wipe(&command);
     return (now_us() - start) / LOOKS;

@@ -13,6 +13,7 @@
 #include "server/core/level.h"
 #include "server/core/records/store_keys.h"
 #include "server/store/memory.h"
+#include "tests/lib/due_work.h"
 
 #include <stdlib.h>
 
@@ -222,7 +223,7 @@ static inline enum kl_status seeded_work(struct seeded *s, uint64_t now_ms)
 
     for (int i = 0; st == KL_OK; i++) {
         seeded_must(i < 100);
-        st = kl_core_due(&s->view, now_ms, &command, &next);
+        st = find_due_work(&s->view, now_ms, &command, &next);
         if (st == KL_OK) {
             st = seeded_command(s, now_ms, kl_buf_bytes(&command));
         }

@@ -349,12 +349,6 @@ static enum kl_status find_due(const struct kl_view *view, size_t purges_max, ui
     return st;
 }
 
-enum kl_status kl_core_due(const struct kl_view *view, uint64_t now_ms, struct kl_buf *command,
-                           uint64_t *next_ms)
-{
-    return find_due(view, KL_PURGE_BATCH_MAX, now_ms, NULL, command, next_ms);
-}
-
 enum kl_status kl_core_due_on(const struct kl_view *view, uint64_t now_ms, uint64_t *from_ms,
                               size_t purges_max, struct kl_buf *command, uint64_t *next_ms)
 {

@@ -7,6 +7,7 @@
 #include "common/alloc.h"
 #include "common/limits.h"
 #include "server/audit/audit.h"
+#include "tests/lib/plain_audit.h"
 
 #include <fcntl.h>
 #include <pthread.h>
@@ -46,7 +47,7 @@ static struct kl_audit *open_trail(const char *path, size_t file_max, unsigned f
     struct kl_audit *audit = NULL;
     char err[512] = "";
 
-    CHECK_OK(kl_audit_new(path, file_max, files_max, &audit, err, sizeof err));
+    CHECK_OK(open_plain_audit(path, file_max, files_max, &audit, err, sizeof err));
     return audit;
 }
 
@@ -514,13 +515,14 @@ TEST(audit, failures)
     struct kl_audit *audit = NULL;
     char err[512] = "";
 
-    CHECK_STATUS(kl_audit_new("/no/such/dir/audit.log", 1000, 1, &audit, err, sizeof err), KL_IO);
+    CHECK_STATUS(open_plain_audit("/no/such/dir/audit.log", 1000, 1, &audit, err, sizeof err),
+                 KL_IO);
     CHECK_STR(err, "/no/such/dir/audit.log: No such file or directory");
-    CHECK_STATUS(kl_audit_new("/dev/null", 1000, 1, &audit, err, sizeof err), KL_IO);
+    CHECK_STATUS(open_plain_audit("/dev/null", 1000, 1, &audit, err, sizeof err), KL_IO);
     new_path(path);
     for (unsigned long n = 1; n <= 2; n++) {
         kl_alloc_fail_at(n);
-        CHECK_STATUS(kl_audit_new(path, 1000, 1, &audit, err, sizeof err), KL_NO_MEMORY);
+        CHECK_STATUS(open_plain_audit(path, 1000, 1, &audit, err, sizeof err), KL_NO_MEMORY);
         kl_alloc_fail_at(0);
     }
     CHECK(audit == NULL);
@@ -612,7 +614,7 @@ static bool sum_comes(const char *path)
     bool comes = false;
     size_t n;
 
-    if (kl_audit_new(path, 1 << 20, 3, &audit, err, sizeof err) != KL_OK) {
+    if (open_plain_audit(path, 1 << 20, 3, &audit, err, sizeof err) != KL_OK) {
         return false;
     }
     kl_audit_sum_up_every(audit, 50);

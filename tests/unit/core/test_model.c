@@ -6,6 +6,7 @@
 
 #include "common/limits.h"
 #include "server/core/query/resurrected.h"
+#include "tests/lib/due_work.h"
 
 enum { ENTRIES = 1500, PER_ENTRY = 8 };
 
@@ -328,7 +329,7 @@ static bool play_schedule(struct play *p)
     uint64_t next = 0;
     uint64_t model_next = UINT64_MAX;
     size_t due = due_in_model(p, &model_next);
-    enum kl_status st = kl_core_due(&p->w.view, p->w.now, &packed, &next);
+    enum kl_status st = find_due_work(&p->w.view, p->w.now, &packed, &next);
     Kluis__Log__Command *cmd;
 
     if (st == KL_NOT_FOUND) {

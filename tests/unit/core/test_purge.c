@@ -2,6 +2,7 @@
 #include "tests/unit/core/world.h"
 
 #include "common/limits.h"
+#include "tests/lib/due_work.h"
 
 enum { V = 2, O = 20 };
 
@@ -113,13 +114,13 @@ TEST(purges, due)
 
     fixture(&w);
     set_versions(&w, "db", O, 2);
-    CHECK_STATUS(kl_core_due(&w.view, w.now, &command, &next), KL_NOT_FOUND);
+    CHECK_STATUS(find_due_work(&w.view, w.now, &command, &next), KL_NOT_FOUND);
     CHECK_EQ(next, UINT64_MAX);
     CHECK_EQ(world_apply(&w, object_delete("vault", "db")), KL_OK);
     due = w.result->object->purge_ms;
-    CHECK_STATUS(kl_core_due(&w.view, due - 1, &command, &next), KL_NOT_FOUND);
+    CHECK_STATUS(find_due_work(&w.view, due - 1, &command, &next), KL_NOT_FOUND);
     CHECK_EQ(next, due);
-    CHECK_OK(kl_core_due(&w.view, due, &command, &next));
+    CHECK_OK(find_due_work(&w.view, due, &command, &next));
     /* The entry's time decides, even if the proposer's clock runs ahead. */
     w.now = due - 1;
     CHECK_EQ(world_apply_bytes(&w, kl_buf_bytes(&command)), KL_OK);
@@ -349,11 +350,11 @@ TEST(purges, a_look_costs_what_is_due)
         w.now += i == DUE - 1 ? DAY_MS : 1;
     }
     c.inner = w.view;
-    CHECK_STATUS(kl_core_due(&view, w.now, &command, &next_ms), KL_NOT_FOUND);
+    CHECK_STATUS(find_due_work(&view, w.now, &command, &next_ms), KL_NOT_FOUND);
     /* The scan reads one record for each kind of scheduled work. */
     CHECK(c.records <= 3 && next_ms > w.now);
     c.records = 0;
-    CHECK_OK(kl_core_due(&view, next_ms + DUE - 1, &command, &next_ms));
+    CHECK_OK(find_due_work(&view, next_ms + DUE - 1, &command, &next_ms));
     CHECK_EQ(c.records, DUE + 1);
     kl_buf_wipe(&command);
     world_done(&w);

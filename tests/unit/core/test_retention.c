@@ -6,6 +6,7 @@
 #include "server/core/level.h"
 #include "server/retention/scheduler.h"
 #include "server/retention/vault_reconciler.h"
+#include "tests/lib/plain_audit.h"
 
 #include "rpc.pb-c.h"
 
@@ -94,7 +95,7 @@ TEST(scheduler, audits_what_it_purged)
     FILE *file;
 
     (void)snprintf(path, sizeof path, "%s/audit.log", test_dir());
-    CHECK_OK(kl_audit_new(path, 1 << 20, 0, &options.audit, text, sizeof text));
+    CHECK_OK(open_plain_audit(path, 1 << 20, 0, &options.audit, text, sizeof text));
     bench_init(&b);
     kl_scheduler_free(b.s);
     CHECK_OK(kl_scheduler_new(&options, &b.s));
@@ -134,7 +135,7 @@ TEST(scheduler, gives_replicas_the_records_of_its_purges)
     char path[300], err[300];
 
     (void)snprintf(path, sizeof path, "%s/copied.log", test_dir());
-    CHECK_OK(kl_audit_new(path, 1 << 20, 0, &options.audit, err, sizeof err));
+    CHECK_OK(open_plain_audit(path, 1 << 20, 0, &options.audit, err, sizeof err));
     bench_init(&b);
     CHECK_EQ(world_apply(&b.w, level_raise(KL_LEVEL_20)), KL_OK);
     kl_scheduler_free(b.s);

@@ -5,6 +5,7 @@
 #include "tests/unit/core/world.h"
 
 #include "common/limits.h"
+#include "tests/lib/due_work.h"
 
 enum { V = 2, O = 20, R = 500 };
 
@@ -156,7 +157,7 @@ TEST(torture, queries)
         st[3] = kl_core_vaults(&w.view, KL_WANT_LIVE, "", ignore_vault, NULL);
         failed[3] = kl_alloc_failed();
         kl_alloc_fail_at(fail);
-        st[4] = kl_core_due(&w.view, UINT64_MAX, &command, &next);
+        st[4] = find_due_work(&w.view, UINT64_MAX, &command, &next);
         failed[4] = kl_alloc_failed();
         kl_alloc_fail_at(0);
         for (size_t i = 0; i < 5; i++) {

@@ -2,6 +2,7 @@
 #include "tests/unit/core/world.h"
 
 #include "common/limits.h"
+#include "tests/lib/due_work.h"
 
 #include <openssl/evp.h>
 
@@ -219,7 +220,7 @@ unsigned world_work(struct world *w)
     unsigned n = 0;
     enum kl_status st;
 
-    while ((st = kl_core_due(&w->view, w->now, &command, &next)) == KL_OK) {
+    while ((st = find_due_work(&w->view, w->now, &command, &next)) == KL_OK) {
         CHECK_EQ(world_apply_bytes(w, kl_buf_bytes(&command)), KL_OK);
         assert_true(++n < 100000);
     }

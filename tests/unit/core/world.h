@@ -108,7 +108,7 @@ Kluis__Log__Command *collect(uint64_t not_before_ms, unsigned vault_id, unsigned
 enum { EVERY_N = 24 };
 void every_command(Kluis__Log__Command *cmds[EVERY_N], unsigned vault_id, unsigned object_id);
 
-/* Applies the commands from kl_core_due() until nothing is due, and returns their number. */
+/* Applies the commands from find_due_work() until nothing is due, and returns their number. */
 unsigned world_work(struct world *w);
 
 #endif

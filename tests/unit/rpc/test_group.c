@@ -6,6 +6,7 @@
 #include "server/raft/group/rounds.h"
 #include "server/raft/host_uv.h"
 #include "server/rpc/transport/envelope.h"
+#include "tests/lib/plain_audit.h"
 #include "tests/lib/test.h"
 
 #include "common/alloc.h"
@@ -270,7 +271,7 @@ static void node_open(struct node *n, bool first, struct kl_seal *seal,
         open_group(n, i, first);
     }
     CHECK_OK(kl_pool_new(2, 1024, &n->pool));
-    CHECK_OK(kl_audit_new(NULL, 1 << 20, 2, &n->audit, err, sizeof err));
+    CHECK_OK(open_plain_audit(NULL, 1 << 20, 2, &n->audit, err, sizeof err));
     o.pool = n->pool;
     o.audit = n->audit;
     o.rounds = n->rounds;

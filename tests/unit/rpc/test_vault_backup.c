@@ -2,6 +2,7 @@
 #include "server/core/level.h"
 #include "server/core/records/store_keys.h"
 #include "server/handlers/backup/backups.h"
+#include "tests/lib/due_work.h"
 #include "tests/unit/rpc/fixtures/fixture.h"
 
 #define BACKUPS "/kluis.v1.Backups/"
@@ -601,7 +602,7 @@ static unsigned run_scheduler(struct fix *f)
         struct kl_buf packed = KL_BUF(KL_COMMAND_MAX);
         uint64_t next_ms;
         Kluis__Log__Command *c;
-        enum kl_status st = kl_core_due(&view, f->clock.wall_ms(f->clock.ctx), &packed, &next_ms);
+        enum kl_status st = find_due_work(&view, f->clock.wall_ms(f->clock.ctx), &packed, &next_ms);
 
         if (st == KL_NOT_FOUND) {
             kl_buf_wipe(&packed);

@@ -1,6 +1,7 @@
 /* Tests that a deleted pending certificate is protected like any other deleted object. */
 #include "server/core/core.h"
 #include "server/core/level.h"
+#include "tests/lib/due_work.h"
 #include "tests/unit/rpc/fixtures/certificate_steps.h"
 #include "tests/unit/rpc/fixtures/delayed.h"
 
@@ -324,7 +325,7 @@ static enum kl_status purge_after(struct fix *f, uint64_t days)
     enum kl_status st = KL_NOT_FOUND;
 
     atomic_fetch_add(&f->wall_ahead_ms, days * KL_DAY_MS);
-    CHECK_OK(kl_core_due(&view, f->clock.wall_ms(f), &packed, &next_ms));
+    CHECK_OK(find_due_work(&view, f->clock.wall_ms(f), &packed, &next_ms));
     if (packed.len != 0) {
         Kluis__Log__Command *command =
             kluis__log__command__unpack(&kl_pb_allocator, packed.len, packed.ptr);
