@@ -447,7 +447,7 @@ static enum kl_status check_remotely(uint64_t from_node, const char *token)
                                       .authorization = token,
                                       .remote = "192.0.2.1:1",
                                       .token_only = true};
-    struct remote_check check;
+    struct remote_check check = {.status = KL_INTERNAL};
     const struct kl_origin origin = {.from_node = from_node, .reply = check_replied, .arg = &check};
     struct kl_buf packed = KL_BUF(KL_MESSAGE_MAX);
 
