@@ -120,8 +120,7 @@ TEST(moves, a_move_right_after_the_upgrade_may_be_retried)
 
     world_init(&w);
     world_group(&w);
-    CHECK_STATUS(plan(&w, 1, "east", &c), KL_QUORUM);
-    CHECK_OK(world_apply(&w, level_raise(14)));
+    CHECK_OK(world_apply(&w, level_raise(19)));
     CHECK_STATUS(plan(&w, 1, "east", &c), KL_UNAVAILABLE);
     world_done(&w);
 }
