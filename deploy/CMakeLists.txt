@@ -19,7 +19,7 @@ foreach(folder client deploy server)
   install(DIRECTORY ${PROJECT_SOURCE_DIR}/${folder}/docs DESTINATION ${CMAKE_INSTALL_DOCDIR}/${folder} COMPONENT manual)
 endforeach()
 foreach(file README.md client/README.md deploy/README.md server/README.md tests/README.md tests/benchmarks.md
-             tests/drills.md deploy/kluisd.conf.example deploy/systemd/kluis-agent.service)
+             tests/drills.md tests/fuzzing.md deploy/kluisd.conf.example deploy/systemd/kluis-agent.service)
   cmake_path(GET file PARENT_PATH folder)
   install(FILES ${PROJECT_SOURCE_DIR}/${file} DESTINATION ${CMAKE_INSTALL_DOCDIR}/${folder} COMPONENT manual)
 endforeach()
