@@ -15,7 +15,9 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/prctl.h>
+#include <sys/syscall.h>
 #include <time.h>
+#include <unistd.h>
 
 enum {
     PAUSE_ONE_IN = 8,
@@ -61,13 +63,14 @@ static bool is_worker(void)
     return strcmp(name, "kluis-worker") == 0 || strncmp(name, "https", strlen("https")) == 0;
 }
 
+/* Direct system calls bypass any other preloaded library that changes the clocks. */
 static void pause_if_affordable(void)
 {
     const uint64_t pause_us = draw(PAUSE_MAX_US);
     struct timespec now;
     uint64_t now_us;
 
-    (void)clock_gettime(CLOCK_MONOTONIC, &now);
+    (void)syscall(SYS_clock_gettime, CLOCK_MONOTONIC, &now);
     now_us = (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_nsec / 1000;
     if (self.used_until_us > now_us || !is_worker()) {
         return;
@@ -76,7 +79,8 @@ static void pause_if_affordable(void)
         self.used_until_us = now_us - SAVED_MAX_US;
     }
     self.used_until_us += TIME_PER_PAUSE * pause_us;
-    (void)nanosleep(&(struct timespec){.tv_nsec = (long)pause_us * 1000}, NULL);
+    (void)syscall(SYS_clock_nanosleep, CLOCK_MONOTONIC, 0,
+                  &(struct timespec){.tv_nsec = (long)pause_us * 1000}, NULL);
 }
 
 int pthread_mutex_unlock(pthread_mutex_t *mutex)

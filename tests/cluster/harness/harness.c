@@ -88,19 +88,21 @@ static size_t preload_environment(const char *library, const char *clock,
                                   char text[FAKE_MAX][2 * PATH_LEN])
 {
     const char *asan = getenv("ASAN_OPTIONS");
+    const char *inherited = getenv("LD_PRELOAD") == NULL ? "" : getenv("LD_PRELOAD");
     glob_t found = {0};
 
     (void)snprintf(text[1], sizeof text[1], "ASAN_OPTIONS=%s:verify_asan_link_order=0",
                    asan == NULL ? "" : asan);
     if (clock[0] == 0) {
-        (void)snprintf(text[0], sizeof text[0], "LD_PRELOAD=%s", library == NULL ? "" : library);
+        (void)snprintf(text[0], sizeof text[0], "LD_PRELOAD=%s %s", inherited,
+                       library == NULL ? "" : library);
         return library == NULL ? 0 : 2;
     }
     if (glob("/usr/lib/*/faketime/libfaketimeMT.so.1", 0, NULL, &found) != 0) {
         harness_die("libfaketime is not installed: apt-get install faketime");
     }
-    (void)snprintf(text[0], sizeof text[0], "LD_PRELOAD=%s %s", library == NULL ? "" : library,
-                   found.gl_pathv[0]);
+    (void)snprintf(text[0], sizeof text[0], "LD_PRELOAD=%s %s %s", inherited,
+                   library == NULL ? "" : library, found.gl_pathv[0]);
     (void)snprintf(text[2], sizeof text[2], "FAKETIME_TIMESTAMP_FILE=%s", clock);
     (void)snprintf(text[3], sizeof text[3], "FAKETIME_DONT_FAKE_MONOTONIC=1");
     (void)snprintf(text[4], sizeof text[4], "FAKETIME_FORCE_MONOTONIC_FIX=0");
@@ -118,6 +120,7 @@ static pid_t spawn_program(const struct cluster *c, const char *program, const c
     char variables[FAKE_MAX][2 * PATH_LEN];
     char *environment[ENVIRON_MAX + FAKE_MAX + 1];
     size_t variables_n = 0;
+    bool preloads;
     const char *argv[WORDS_MAX] = {program};
     char *out[WORDS_MAX];
     pid_t parent = getpid();
@@ -133,12 +136,15 @@ static pid_t spawn_program(const struct cluster *c, const char *program, const c
         variables_n =
             preload_environment(place == NULL ? NULL : place->preload, node->clock, variables);
     }
-    /* If a variable occurs twice, the first one wins. */
+    /* If a variable occurs twice, the first one wins, except with the dynamic linker. */
+    preloads = variables_n != 0;
     for (size_t i = 0; i < variables_n; i++) {
         environment[i] = variables[i];
     }
     for (size_t i = 0; i < ENVIRON_MAX && environ[i] != NULL; i++) {
-        environment[variables_n++] = environ[i];
+        if (!preloads || strncmp(environ[i], "LD_PRELOAD=", strlen("LD_PRELOAD=")) != 0) {
+            environment[variables_n++] = environ[i];
+        }
     }
     environment[variables_n] = NULL;
     pid = fork();
